@@ -6,6 +6,7 @@
 //! | of `Agents` | machines whose certificate says that they have an agent, unless they were removed |
 //! | of `Machines` | owners of an invitation, which the service itself checks |
 //! | of `Logins`, `/health`, `/openapi.json`, `/.well-known` | everybody |
+//! | of `/dashboard` | everybody; each page is a call with the token of the browser |
 //! | all others | owners of a token |
 
 use crate::barn::{ADMIT, PREFIX};

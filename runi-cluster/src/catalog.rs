@@ -1,16 +1,20 @@
 //! The catalog of a herd: what its scenarios write, and what their last successful runs have delivered.
 
+use crate::artifacts::blocking;
 use crate::barn::{Barn, BarnError, Transaction};
-use crate::cluster::encode;
-use crate::deployment::{Deployed, Deployment};
-use crate::records::{delivered_key, json};
-use runi_api::v1::{self as api, Run};
+use crate::cluster::{Cluster, encode, status};
+use crate::deployment::{Declared, Deployed, Deployment};
+use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, from_json, json, message, scenario_path};
+use runi_api::v1::{self as api, RunSummary};
+use runi_catalog::{Catalog, Dataset, Outcome, dataset_id, place};
 use runi_lang::workspace::Environment;
-use runi_model::ir::{Format, Pipeline, SinkNode, path_in_place};
-use runi_model::record::RunRecord;
+use runi_model::ir::{Pipeline, SinkNode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
+use tokio::sync::Mutex;
+use tonic::Status;
 
 /// A sink of a scenario.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,23 +30,12 @@ pub(crate) fn outputs(pipeline: &Pipeline, environment: Option<&Environment>) ->
         let contract = sink.contract.as_ref().map(|binding| &binding.contract);
         Output {
             sink: sink.name.clone(),
-            place: place(sink, environment),
+            place: place(sink, &pipeline.environment, environment.and_then(|environment| environment.outputs.as_deref())),
             contract: contract.map(|contract| contract.name.clone()).unwrap_or_default(),
             version: contract.and_then(|contract| contract.version.as_ref()).map(ToString::to_string).unwrap_or_default(),
         }
     };
     pipeline.sinks.iter().map(output).collect()
-}
-
-/// An environment with `outputs` writes somewhere else than the scenario says.
-fn place(sink: &SinkNode, environment: Option<&Environment>) -> String {
-    let path = &sink.location.path;
-    let Some(Environment { name, outputs: Some(outputs), .. }) = environment else { return path.clone() };
-    match (&sink.location.format, path.rsplit_once('/')) {
-        (Format::Postgres { .. }, Some((database, table))) => format!("{database}/{name}_{table}"),
-        _ if path.starts_with(runi_state::DIRECTORY) => path.clone(),
-        _ => path_in_place(outputs, path),
-    }
 }
 
 /// The last successful run of a scenario. It stays when the run itself is removed.
@@ -56,18 +49,22 @@ struct Delivered {
 }
 
 /// Stores what a successful run has delivered.
-pub(crate) fn deliver(transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
-    let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) else { return Ok(transaction) };
-    // The numbers come from an agent, so their sums may be too large.
-    let mut rows: BTreeMap<String, u64> = BTreeMap::new();
-    for file in record.outputs {
-        let sum = rows.entry(file.name).or_default();
-        *sum = sum.saturating_add(file.rows);
-    }
-    let quarantined = record.stages.iter().map(|stage| stage.quarantined).fold(0, u64::saturating_add);
-    let time = run.ended.and_then(|time| time.try_into().ok()).unwrap_or_else(SystemTime::now);
-    let delivered = encode(&Delivered { run: run.id.clone(), time, rows, quarantined })?;
+pub(crate) fn deliver(transaction: Transaction, run: &RunSummary) -> Result<Transaction, BarnError> {
+    let time = run.time.and_then(|time| time.try_into().ok()).unwrap_or_else(SystemTime::now);
+    let rows = run.rows_written.clone().into_iter().collect();
+    let delivered = encode(&Delivered { run: run.id.clone(), time, rows, quarantined: run.rows_quarantined })?;
     Ok(transaction.put(delivered_key(&run.workspace, &run.environment, &run.herd, &run.scenario), delivered))
+}
+
+fn delivered_key(workspace: &str, environment: &str, herd: &str, scenario: &str) -> String {
+    format!("{DELIVERED}{}", scenario_path(workspace, environment, herd, scenario))
+}
+
+impl Delivered {
+    fn of_sink(&self, sink: &str) -> api::Delivery {
+        let rows = self.rows.get(sink).copied().unwrap_or_default();
+        api::Delivery { run: self.run.clone(), time: Some(self.time.into()), rows, quarantined: self.quarantined }
+    }
 }
 
 /// Forgets the runs of scenarios that are removed, or write other places from now on.
@@ -94,12 +91,69 @@ pub(crate) fn datasets(barn: &Barn, deployment: &Deployment, scenario: &str, dep
         place: output.place.clone(),
         contract: output.contract.clone(),
         contract_version: output.version.clone(),
-        last_success: delivered.as_ref().map(|(last, _)| api::Delivery {
-            run: last.run.clone(),
-            time: Some(last.time.into()),
-            rows: last.rows.get(&output.sink).copied().unwrap_or_default(),
-            quarantined: last.quarantined,
-        }),
+        last_success: delivered.as_ref().map(|(last, _)| last.of_sink(&output.sink)),
+        id: dataset_id(workspace, environment, &deployed.herd, &output.place),
     };
     Ok(deployed.outputs.iter().map(dataset).collect())
+}
+
+/// The same for one dataset, which may also be an input.
+pub(crate) fn described(barn: &Barn, catalog: &Catalog, dataset: &Dataset) -> Result<api::Dataset, BarnError> {
+    let mut described = api::Dataset {
+        id: dataset.id.clone(),
+        herd: dataset.herd.clone(),
+        workspace: catalog.workspace.clone(),
+        environment: catalog.environment.clone(),
+        place: dataset.place.clone(),
+        contract: dataset.contract().map(|contract| contract.name.clone()).unwrap_or_default(),
+        contract_version: dataset.contract().and_then(|contract| contract.version).map(|version| version.to_string()).unwrap_or_default(),
+        ..api::Dataset::default()
+    };
+    if let Some(writer) = &dataset.writer {
+        let delivered = json::<Delivered>(barn, &delivered_key(&catalog.workspace, &catalog.environment, &dataset.herd, &writer.scenario))?;
+        described.scenario.clone_from(&writer.scenario);
+        described.last_success = delivered.map(|(last, _)| last.of_sink(&writer.sink));
+    }
+    Ok(described)
+}
+
+/// What is known about the runs of each scenario, by its [`scenario_path`].
+pub(crate) fn outcomes(barn: &Barn) -> Result<BTreeMap<String, Outcome>, BarnError> {
+    let mut outcomes: BTreeMap<String, Outcome> = BTreeMap::new();
+    for entry in barn.list(DELIVERED, "", ALL)?.0 {
+        let path = entry.key.strip_prefix(DELIVERED).unwrap_or_default().to_owned();
+        outcomes.entry(path).or_default().published = Some(from_json::<Delivered>(&entry)?.time);
+    }
+    for entry in barn.list(RESULTS, "", ALL)?.0 {
+        let path = entry.key.strip_prefix(RESULTS).unwrap_or_default().to_owned();
+        outcomes.entry(path).or_default().last = Some(message(&entry)?);
+    }
+    Ok(outcomes)
+}
+
+/// The catalog of each deployment with its revision, by the key of the deployment. It follows from the artifact, so it is only in memory.
+pub(crate) type Catalogs = Mutex<BTreeMap<String, (u64, Arc<Catalog>)>>;
+
+impl Cluster {
+    /// The catalogs of all deployments. The first call after a change reads the artifact, and others wait for this.
+    pub(crate) async fn catalogs(&self) -> Result<Vec<Arc<Catalog>>, Status> {
+        let cluster = self.clone();
+        // A caller that gives up must not undo the work for a large workspace.
+        let read = tokio::spawn(async move {
+            let mut known = cluster.catalogs.lock().await;
+            let mut catalogs = Vec::new();
+            for entry in cluster.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
+                if known.get(&entry.key).is_none_or(|(revision, _)| *revision != entry.revision) {
+                    let Deployment { artifact, environment, .. } = from_json(&entry).map_err(status)?;
+                    let (artifact, _directory) = cluster.open_artifact(&artifact).await?;
+                    let read = move || Declared::of(&artifact, &environment).map_err(|error| Status::internal(error.to_string()));
+                    let catalog = blocking(read).await?.map(|declared| declared.catalog).unwrap_or_default();
+                    known.insert(entry.key.clone(), (entry.revision, Arc::new(catalog)));
+                }
+                catalogs.extend(known.get(&entry.key).map(|(_, catalog)| Arc::clone(catalog)));
+            }
+            Ok(catalogs)
+        });
+        read.await.map_err(|error| Status::internal(error.to_string()))?
+    }
 }

@@ -3,11 +3,12 @@
 use crate::access::Caller;
 use crate::agents::Agents;
 use crate::barn::{Barn, BarnError, Transaction};
-use crate::catalog;
+use crate::catalog::{self, Catalogs};
 use crate::drift;
 use crate::identity::{Authority, Identity};
 use crate::logins::ProviderKeys;
-use crate::records::{put_run, run_key};
+use crate::metadata;
+use crate::records::{has_ended, put_run, run_key};
 use crate::run_tokens::Issuer;
 use crate::vault::Vault;
 use runi_api::v1::Run;
@@ -34,6 +35,9 @@ pub(crate) struct Cluster {
     pub engine: fn() -> Arc<dyn SqlEngine>,
     pub leader: Arc<Mutex<ToLeader>>,
     pub provider_keys: Arc<ProviderKeys>,
+    pub catalogs: Arc<Catalogs>,
+    /// The names under which browsers reach this member, in lower case.
+    pub hosts: Arc<[String]>,
     /// How many refusals and narrow tokens of each caller the audit log has got since a time.
     pub cheap_records: Arc<Mutex<(Instant, BTreeMap<String, u32>)>>,
 }
@@ -71,8 +75,12 @@ impl Cluster {
     /// Stores a run, unless it has changed since it was read.
     pub(crate) async fn save(&self, run: &Run, revision: u64) -> Result<bool, BarnError> {
         let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
-        if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
-            transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, run)?;
+        if has_ended(run) {
+            let summary = runi_catalog::summarize(run);
+            transaction = metadata::remember_run(&self.barn, transaction, &summary)?;
+            if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
+                transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, &summary)?;
+            }
         }
         Ok(self.barn.commit(transaction).await?.committed)
     }

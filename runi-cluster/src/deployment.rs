@@ -4,6 +4,7 @@ use crate::catalog::{self, Output};
 use crate::secrets::secret_scope;
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
+use runi_catalog::Catalog;
 use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
 use runi_model::document::DocumentVersion;
@@ -32,6 +33,7 @@ pub(crate) struct Deployment {
 pub(crate) struct Declared {
     pub deployment: Deployment,
     pub herds: BTreeMap<String, Herd>,
+    pub catalog: Catalog,
 }
 
 /// A scenario of a deployment.
@@ -89,7 +91,8 @@ impl Declared {
             outputs: manifest.environments.get(environment).and_then(|environment| environment.outputs.clone()),
             scenarios: scenarios.collect(),
         };
-        Ok(Some(Self { deployment, herds }))
+        let catalog = Catalog::new(artifact.name(), environment, deployment.outputs.as_deref(), &pipelines);
+        Ok(Some(Self { deployment, herds, catalog }))
     }
 }
 

@@ -22,11 +22,13 @@
 //! api         the services of the interface
 //! backup      copies the state, and founds a cluster with a copy
 //! rest        the same services as HTTP with JSON
+//! dashboard   the pages for browsers, and how people sign in
 //! cluster     what the services share
 //! artifacts   what the cluster can run
 //! secrets     the secrets of herds
 //! deployment  what the cluster runs, and plans to change it
 //! catalog     what the scenarios of a herd write
+//! metadata    the history of a dataset: runs, contracts and annotations
 //! drift       where the cluster is not as it was declared
 //! runs        the life of a run
 //! run_tokens  tell other systems which scenario runs
@@ -48,6 +50,7 @@ mod barn;
 mod catalog;
 mod cluster;
 mod controller;
+mod dashboard;
 mod decisions;
 mod deployment;
 mod drift;
@@ -58,6 +61,7 @@ mod leave;
 mod limits;
 mod logins;
 mod machines;
+mod metadata;
 mod oidc;
 mod records;
 mod removal;
@@ -119,6 +123,8 @@ pub struct Options {
     pub join: Option<Invitation>,
     /// The `https` address under which other systems find the key for the tokens of runs. `None` if this is the address of the machine that has founded the cluster.
     pub issuer: Option<String>,
+    /// Further names under which browsers reach the dashboard, such as that of a proxy.
+    pub dashboard_hosts: Vec<String>,
     /// How many calls an account may make each second.
     pub max_calls: NonZeroU32,
     /// Creates what checks the SQL of scenarios.
@@ -209,6 +215,8 @@ impl Server {
             engine: options.engine,
             leader: Arc::default(),
             provider_keys: Arc::default(),
+            catalogs: Arc::default(),
+            hosts: dashboard::hosts(&address, &options.dashboard_hosts),
             cheap_records: Arc::new(Mutex::new((Instant::now(), BTreeMap::new()))),
         };
         let (served, limits) = (cluster.clone(), Limits::new(options.max_calls));

@@ -3,9 +3,11 @@
 //! | Key | Value |
 //! |---|---|
 //! | `accounts/NAME` | a person or a program |
+//! | `annotations/DATASET` | the notes of people |
 //! | `artifacts/DIGEST` | where the archive of an artifact is |
 //! | `audit/NUMBER` | who has changed what |
 //! | `blobs/HASH/PART` | a part of an archive |
+//! | `contracts/DATASET` | the contracts that a dataset has had |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
 //! | `fleets/HASH` | what the agents have offered in some rounds |
@@ -15,6 +17,7 @@
 //! | `lease/…` | the leases of the Barn itself |
 //! | `logs/RUN/ATTEMPT/NUMBER` | a part of what a run has printed |
 //! | `herds/NAME` | a herd, and the workspace that declares it |
+//! | `history/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | the summary of a run |
 //! | `invitations/HASH` | which machines can join with a secret; has a lease |
 //! | `machines/NAME` | a machine |
 //! | `next-member` | the id of the next member |
@@ -23,6 +26,7 @@
 //! | `queue/RUN` | nothing; there for each run that has not ended |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
 //! | `requests/KEY` | the runs that a request has started; has a lease |
+//! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that was not cancelled |
 //! | `rounds/ID` | the input of the scheduler for some decisions |
 //! | `runs/RUN` | a run |
 //! | `secrets/HERD/NAME` | an encrypted secret |
@@ -46,6 +50,8 @@ pub(crate) const ROUNDS: &str = "rounds/";
 pub(crate) const FLEETS: &str = "fleets/";
 pub(crate) const SECRETS: &str = "secrets/";
 pub(crate) const DEPLOYMENTS: &str = "deployments/";
+pub(crate) const DELIVERED: &str = "delivered/";
+pub(crate) const RESULTS: &str = "results/";
 pub(crate) const ACCOUNTS: &str = "accounts/";
 pub(crate) const HERDS: &str = "herds/";
 pub(crate) const ARTIFACTS: &str = "artifacts/";
@@ -70,8 +76,9 @@ pub(crate) fn deployment_key(workspace: &str, environment: &str) -> String {
     format!("{DEPLOYMENTS}{}/{}", slug(workspace), slug(environment))
 }
 
-pub(crate) fn delivered_key(workspace: &str, environment: &str, herd: &str, scenario: &str) -> String {
-    format!("delivered/{}/{}/{herd}/{scenario}", slug(workspace), slug(environment))
+/// Names a scenario in keys. One that moves to another herd leaves its history behind.
+pub(crate) fn scenario_path(workspace: &str, environment: &str, herd: &str, scenario: &str) -> String {
+    format!("{}/{}/{herd}/{scenario}", slug(workspace), slug(environment))
 }
 
 pub(crate) fn herd_key(name: &str) -> String {

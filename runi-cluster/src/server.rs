@@ -4,6 +4,7 @@ use crate::access::{self, Caller, FORWARDED, UPLOAD};
 use crate::api::{AgentsService, ClusterService, LoginsService, MachinesService};
 use crate::barn::PREFIX;
 use crate::cluster::Cluster;
+use crate::dashboard;
 use crate::identity::{Identity, Owner};
 use crate::limits::{Counted, Limits};
 use crate::rest;
@@ -38,7 +39,7 @@ const PATIENT: Duration = Duration::from_secs(1800);
 /// How long a call waits for a new leader. An election takes about a second.
 const ELECTION: Duration = Duration::from_secs(3);
 /// How long a client may take to agree on the encryption, and then to make its first call.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct Services {
@@ -133,7 +134,11 @@ async fn connection(stream: TcpStream, address: IpAddr, counted: Counted, accept
 async fn call(services: Services, owner: Owner, address: IpAddr, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let (is_head, has_body) = (request.method() == Method::HEAD, !request.body().is_end_stream());
     let is_old = request.version() < Version::HTTP_2;
-    let mut response = answer(services, owner, address, request).await?;
+    let request = request.map(Body::new);
+    let mut response = match dashboard::is_for_it(&request) {
+        true => dashboard::answer(services, address, request).await,
+        false => answer(services, owner, address, request).await?,
+    };
     if is_old && has_body && !response.status().is_success() {
         // Perhaps nobody has read the body, and then this connection cannot be used again.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -141,8 +146,13 @@ async fn call(services: Services, owner: Owner, address: IpAddr, request: Reques
     Ok(if is_head { response.map(|_| Body::empty()) } else { response })
 }
 
-async fn answer(services: Services, owner: Owner, address: IpAddr, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
-    let mut request = request.map(Body::new);
+/// Checks who calls, and answers.
+pub(crate) async fn answer(
+    services: Services,
+    owner: Owner,
+    address: IpAddr,
+    mut request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
     let path = request.uri().path().to_owned();
     let is_grpc = request.headers().get(http::header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     let refuse = |refused: &Status| if is_grpc { refused.clone().into_http() } else { rest::refuse(refused) };

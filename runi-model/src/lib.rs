@@ -27,4 +27,5 @@ pub mod record;
 pub mod scalar;
 pub mod schema;
 pub mod sql;
+pub mod text;
 pub mod types;

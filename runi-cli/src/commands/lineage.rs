@@ -1,16 +1,19 @@
-//! `runi lineage`: shows where output columns come from.
+//! `runi lineage`: shows where output columns come from, or what uses a column.
 
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
-use crate::shell::Shell;
+use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::{Args, ValueEnum};
+use runi_diff::impact::ImpactIndex;
+use runi_model::diagnostics::nearest;
+use runi_model::ir::Pipeline;
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  runi lineage\n  runi lineage clean-orders --column amount\n  runi lineage --format dot | dot -Tsvg > lineage.svg"
+    after_help = "Examples:\n  runi lineage\n  runi lineage clean-orders --column amount\n  runi lineage --impact Order.amount\n  runi lineage --format dot | dot -Tsvg > lineage.svg"
 )]
 pub(crate) struct LineageArgs {
     /// Scenarios to show (default: all)
@@ -19,6 +22,9 @@ pub(crate) struct LineageArgs {
     /// Show only this output column
     #[arg(long, value_name = "NAME")]
     pub column: Option<String>,
+    /// Show everything that uses a column, also through other scenarios; a contract, a source or a sink can come first, as in Order.amount
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["column", "scenarios"])]
+    pub impact: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = LineageFormat::Human, value_name = "FORMAT")]
     pub format: LineageFormat,
@@ -38,6 +44,9 @@ pub(super) fn exec(args: &LineageArgs, global: &Global, shell: &Shell) -> Result
         Ok((_, pipelines)) => pipelines,
         Err(exit) => return Ok(exit),
     };
+    if let Some(name) = &args.impact {
+        return impact(name, &pipelines, args.format, shell);
+    }
     if let Some(name) = &args.column {
         let sinks = pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.lineage);
         let mut is_written = false;
@@ -60,4 +69,35 @@ pub(super) fn exec(args: &LineageArgs, global: &Global, shell: &Shell) -> Result
         }
     }
     Ok(Exit::Ok)
+}
+
+fn impact(name: &str, pipelines: &[Pipeline], format: LineageFormat, shell: &Shell) -> Result<Exit, CommandError> {
+    let engine = workspace::engine();
+    let index = ImpactIndex::new("", pipelines, &*engine);
+    // The name of a column can have a dot, too.
+    let qualified = || name.split_once('.').and_then(|(of, column)| index.uses_of(Some(of), column));
+    let hits = index.uses_of(None, name).or_else(qualified).ok_or_else(|| unknown_column(name, pipelines))?;
+    match format {
+        LineageFormat::Json => shell.print_json(&hits)?,
+        LineageFormat::Human if hits.is_empty() => {
+            shell.status(Tone::Note, "Unused", &format!("no scenario of this workspace uses `{name}`"))
+        }
+        LineageFormat::Human => shell.print(&lineage::impact(&hits)),
+        LineageFormat::Dot | LineageFormat::Mermaid => {
+            return Err(CommandError::usage("`--impact` prints text or JSON").hint("`runi docs build` draws the lineage of each column"));
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn unknown_column(name: &str, pipelines: &[Pipeline]) -> CommandError {
+    let catalog = runi_catalog::Catalog::new("", "", None, pipelines);
+    let mut known = Vec::new();
+    for dataset in &catalog.datasets {
+        let of = dataset.contract().filter(|_| name.contains('.')).map_or_else(String::new, |contract| format!("{}.", contract.name));
+        known.extend(dataset.columns.iter().map(|column| format!("{of}{}", column.name)));
+    }
+    let near = nearest(name, known.iter().map(String::as_str));
+    let hint = near.map_or_else(|| "`runi lineage` lists the columns".to_owned(), |near| format!("did you mean `{near}`?"));
+    CommandError::usage(format!("no source or sink has a column `{name}`")).hint(hint)
 }

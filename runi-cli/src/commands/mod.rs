@@ -2,6 +2,7 @@
 
 mod add;
 mod agent;
+mod annotate;
 mod apply;
 mod audit;
 mod auth;
@@ -15,8 +16,10 @@ mod cluster;
 mod compile;
 mod completions;
 mod contract;
+mod dashboard;
 mod decrypt;
 mod diff;
+mod docs;
 mod explain;
 mod fix;
 mod fmt;
@@ -140,6 +143,10 @@ pub(crate) enum Command {
     Ps(ps::PsArgs),
     /// List the datasets that the scenarios of the cluster write
     Catalog(catalog::CatalogArgs),
+    /// Add a note to a dataset of the cluster, or remove one
+    Annotate(annotate::AnnotateArgs),
+    /// Show datasets, runs and lineage of the cluster in a browser
+    Dashboard(dashboard::DashboardArgs),
     /// Run scenarios of the cluster again
     Trigger(trigger::TriggerArgs),
     /// Stop a run of the cluster
@@ -158,6 +165,9 @@ pub(crate) enum Command {
     Table(table::TableCommand),
     /// Show where columns come from
     Lineage(lineage::LineageArgs),
+    /// Write a web site with the datasets, runs and lineage of the workspace
+    #[command(subcommand)]
+    Docs(docs::DocsCommand),
     /// Show where sensitive fields go, and the record of processing activities
     Privacy(privacy::PrivacyArgs),
     /// Print an output with its encrypted fields in plain text
@@ -206,6 +216,9 @@ impl Command {
             Self::Apply(args) => apply::exec(args, global, shell),
             Self::Rollback(args) => rollback::exec(args, global, shell),
             Self::Ps(args) => ps::exec(args, global, shell),
+            Self::Annotate(args) => annotate::exec(args, global, shell),
+            Self::Dashboard(args) => dashboard::exec(args, shell),
+            Self::Docs(docs::DocsCommand::Build(args)) => docs::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),
             Self::Cancel(args) => cancel::exec(args, global, shell),

@@ -28,6 +28,9 @@ pub(crate) struct UpArgs {
     /// Public address of this cluster as an issuer of tokens for runs (default: that of its first member)
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
+    /// Further name under which browsers reach the dashboard, such as that of a proxy (repeatable)
+    #[arg(long = "dashboard-host", value_name = "HOST")]
+    pub dashboard_hosts: Vec<String>,
     /// Calls that an account may make each second
     #[arg(long, value_name = "CALLS", default_value = "1000")]
     pub max_calls: NonZeroU32,
@@ -68,6 +71,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             address: args.address.clone(),
             join: machine.join.clone(),
             issuer: args.issuer.as_ref().map(|issuer| issuer.trim_end_matches('/').to_owned()),
+            dashboard_hosts: args.dashboard_hosts.clone(),
             max_calls: args.max_calls,
             engine: workspace::engine,
         };

@@ -4,7 +4,7 @@ use super::text::table;
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{Dataset, Plan, Run, Scenario};
+use runi_api::v1::{Dataset, DatasetDetails, Plan, Run, RunSummary, Scenario};
 use std::time::{Duration, SystemTime};
 
 /// Such as `running`.
@@ -15,13 +15,7 @@ pub(crate) fn state(run: &Run) -> String {
 /// How long ago something happened, such as `5m`.
 fn age(time: Option<prost_types::Timestamp>) -> String {
     let time = time.and_then(|time| SystemTime::try_from(time).ok());
-    let age = time.and_then(|time| time.elapsed().ok()).unwrap_or(Duration::ZERO).as_secs();
-    match age {
-        0..120 => format!("{age}s"),
-        120..7_200 => format!("{}m", age / 60),
-        7_200..172_800 => format!("{}h", age / 3_600),
-        _ => format!("{}d", age / 86_400),
-    }
+    runi_model::text::age(time.and_then(|time| time.elapsed().ok()).unwrap_or(Duration::ZERO).as_secs())
 }
 
 /// Why a run is in its state, unless this is obvious.
@@ -57,6 +51,27 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
         &[false, false, false, false, false, false, true, true],
         &rows,
     )
+}
+
+/// One table for each thing that is known about a dataset.
+pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
+    let columns = details.columns.iter().map(|column| vec![column.name.clone(), column.r#type.clone(), column.mask.clone()]);
+    let versions = details.versions.iter().map(|one| vec![one.contract.clone(), one.version.clone(), time(one.applied), one.by.clone()]);
+    let notes = details.annotations.iter().map(|one| vec![one.name.clone(), one.text.clone(), time(one.changed), one.changed_by.clone()]);
+    let runs = runs.iter().map(|run| {
+        let failed: Vec<&str> = run.checks.iter().filter(|check| !check.holds).map(|check| check.title.as_str()).collect();
+        let state = run.state().as_str_name().to_lowercase();
+        vec![run.id.clone(), time(run.time), state, run.rows_read.to_string(), run.rows_quarantined.to_string(), failed.join("; ")]
+    });
+    let parts: [(&[&str], Vec<Vec<String>>); 4] = [
+        (&["column", "type", "mask"], columns.collect()),
+        (&["contract", "version", "applied", "by"], versions.collect()),
+        (&["annotation", "text", "changed", "by"], notes.collect()),
+        (&["run", "time", "state", "read", "quarantined", "failed checks"], runs.collect()),
+    ];
+    let tables = parts.iter().filter(|(_, rows)| !rows.is_empty()).map(|(header, rows)| table(header, &[], rows));
+    let tables: Vec<String> = std::iter::once(datasets(details.dataset.as_slice())).chain(tables).collect();
+    tables.iter().map(|table| table.trim_end()).collect::<Vec<_>>().join("\n\n")
 }
 
 pub(crate) fn runs(runs: &[Run]) -> String {

@@ -1,5 +1,7 @@
 //! Renders lineage: the source columns of each output column.
 
+use crate::render::text::table;
+use runi_diff::Hit;
 use runi_model::ir::{ColumnLineage, Pipeline};
 use runi_model::sql::{Certainty, Influence};
 use std::fmt::Write;
@@ -17,6 +19,24 @@ pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
         }
     }
     out
+}
+
+/// The places that use a column.
+pub(crate) fn impact(hits: &[Hit]) -> String {
+    let row = |hit: &Hit| {
+        let effect = match (&hit.output, hit.influence) {
+            (Some(output), influence) => {
+                let contract = hit.contract.as_ref().map_or_else(String::new, |contract| format!("{contract}."));
+                format!("writes {contract}{output}{}", influence.map_or("", influence_suffix))
+            }
+            (None, Some(_)) => "computes a value with it".to_owned(),
+            (None, None) => "selects or checks rows with it".to_owned(),
+        };
+        vec![hit.scenario.clone(), hit.stage.clone(), effect, format!("{}:{}", hit.path, hit.line)]
+    };
+    let mut rows: Vec<Vec<String>> = hits.iter().map(row).collect();
+    rows.dedup();
+    table(&["scenario", "stage", "use", "where"], &[], &rows)
 }
 
 fn sources(column: &ColumnLineage) -> String {

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+pub(crate) use runi_model::text::{bytes, duration, number, plural};
+
 /// Renders a table. `right` marks the right-aligned columns; missing values mean left.
 pub(crate) fn table(header: &[&str], right: &[bool], rows: &[Vec<String>]) -> String {
     let header: Vec<String> = header.iter().map(|title| title.to_uppercase()).collect();
@@ -29,43 +31,6 @@ pub(crate) fn data_table(header: &[impl AsRef<str>], right: &[bool], rows: &[Vec
 /// Puts `spaces` before each line.
 pub(crate) fn indent(text: &str, spaces: usize) -> String {
     text.lines().map(|line| format!("{:spaces$}{line}\n", "")).collect()
-}
-
-/// `1 error`, `2 errors`, `1,024 files`.
-pub(crate) fn plural(count: u64, unit: &str) -> String {
-    format!("{} {unit}{}", number(count), if count == 1 { "" } else { "s" })
-}
-
-/// `1,234,567`.
-pub(crate) fn number(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
-}
-
-/// `512 B`, `1.2 MB`.
-pub(crate) fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..1_000 => format!("{bytes} B"),
-        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.2} GB", bytes as f64 / 1e9),
-    }
-}
-
-/// `850 ms`, `12.3 s`, `4m 05s`.
-pub(crate) fn duration(ms: u64) -> String {
-    match ms {
-        0..1_000 => format!("{ms} ms"),
-        1_000..60_000 => format!("{:.1} s", ms as f64 / 1_000.0),
-        _ => format!("{}m {:02}s", ms / 60_000, ms / 1_000 % 60),
-    }
 }
 
 /// The [`duration`] since `start`.

@@ -15,7 +15,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runi-test", &["runi-model", "runi-state", "runi-lang", "runi-engine"]),
     ("runi-sbom", &["runi-model", "runi-state", "runi-lang"]),
     ("runi-api", &[]),
-    ("runi-cluster", &["runi-model", "runi-state", "runi-lang", "runi-sbom", "runi-api"]),
+    ("runi-catalog", &["runi-model", "runi-state", "runi-api"]),
+    ("runi-cluster", &["runi-model", "runi-state", "runi-lang", "runi-sbom", "runi-api", "runi-catalog"]),
     ("runi-agent", &["runi-model", "runi-state", "runi-sbom", "runi-api"]),
     (
         "runi-cli",
@@ -29,6 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "runi-test",
             "runi-sbom",
             "runi-api",
+            "runi-catalog",
             "runi-cluster",
             "runi-agent",
         ],

@@ -5,6 +5,7 @@ mod caller;
 mod catalog;
 #[cfg(target_os = "linux")]
 mod clocks;
+mod dashboard;
 mod disks;
 mod drift;
 #[cfg(target_os = "linux")]

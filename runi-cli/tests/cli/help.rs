@@ -24,8 +24,24 @@ fn helps() -> Vec<(Vec<String>, String)> {
 
 /// The commands that need a cluster, or start one.
 const OF_CLUSTERS: &[&str] = &[
-    "up", "agent", "plan", "apply", "rollback", "ps", "catalog", "trigger", "cancel", "logs", "why", "secret", "auth", "audit", "cluster",
+    "up",
+    "agent",
+    "plan",
+    "apply",
+    "rollback",
+    "ps",
+    "catalog",
+    "trigger",
+    "cancel",
+    "logs",
+    "why",
+    "secret",
+    "auth",
+    "audit",
+    "cluster",
     "login",
+    "annotate",
+    "dashboard",
 ];
 
 pub fn needs_cluster(example: &str) -> bool {
@@ -36,7 +52,9 @@ pub fn needs_cluster(example: &str) -> bool {
 /// The examples for a cluster that runs already.
 pub fn cluster_examples() -> Vec<String> {
     let is_wanted = |example: &String| {
-        let starts = ["runi up", "runi agent", "runi cluster restore", "runi cluster join"].iter().any(|start| example.starts_with(start));
+        let starts = ["runi up", "runi agent", "runi dashboard", "runi cluster restore", "runi cluster join"]
+            .iter()
+            .any(|start| example.starts_with(start));
         needs_cluster(example) && !starts
     };
     let of = |(_, help): (Vec<String>, String)| examples(&help).into_iter().map(str::to_owned).collect::<Vec<_>>();

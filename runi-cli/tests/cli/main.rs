@@ -31,6 +31,7 @@ mod init_from;
 mod intervals;
 mod jobs;
 mod kept_rows;
+mod lineage;
 mod login;
 
 mod oracles;

@@ -11,6 +11,7 @@ use crate::catalog;
 use crate::cluster::{encode, status};
 use crate::deployment::{Declared, Deployment};
 use crate::drift::{self, retired, undeclared_herds};
+use crate::metadata;
 use crate::records::{self, deployment_key, from_json, herd_key, json, latest_key, release_prefix};
 use crate::roles::StoredHerd;
 use crate::runs::new_runs;
@@ -221,6 +222,7 @@ impl ClusterService {
             transaction = transaction.require(herd_key(name), *revision).put(herd_key(name), encode(&stored).map_err(status)?);
         }
         transaction = known.iter().fold(transaction, |transaction, known| catalog::forget(transaction, known, wanted));
+        transaction = metadata::remember_contracts(&self.0.barn, transaction, &declared, &caller.name).map_err(status)?;
         transaction = runs.iter().fold(transaction, drift::expect);
         for removed in plan.actions.iter().filter(|action| action.kind() == Kind::Remove && !action.scenario.is_empty()) {
             transaction = drift::forget(transaction, wanted, &removed.scenario);

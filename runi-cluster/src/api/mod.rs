@@ -6,6 +6,7 @@ mod catalog;
 mod deployments;
 mod logins;
 mod machines;
+mod pages;
 mod people;
 mod runs;
 mod secrets;

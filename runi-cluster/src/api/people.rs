@@ -31,6 +31,11 @@ calls! {
     list_releases: ListReleasesRequest -> api::ListReleasesResponse = releases;
     list_scenarios: ListScenariosRequest -> api::ListScenariosResponse = scenarios;
     list_datasets: ListDatasetsRequest -> api::ListDatasetsResponse = datasets;
+    get_dataset: GetDatasetRequest -> api::DatasetDetails = dataset;
+    list_dataset_runs: ListDatasetRunsRequest -> api::ListDatasetRunsResponse = dataset_runs;
+    set_annotation: SetAnnotationRequest -> api::Annotation = annotate;
+    remove_annotation: RemoveAnnotationRequest -> api::Annotation = forget_annotation;
+    get_page: GetPageRequest -> api::Page = page;
     start_runs: StartRunsRequest -> api::StartRunsResponse = trigger;
     list_runs: ListRunsRequest -> api::ListRunsResponse = runs;
     watch_runs: WatchRunsRequest -> Self::WatchRunsStream = watch;

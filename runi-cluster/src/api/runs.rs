@@ -73,7 +73,7 @@ impl Repeatable {
 
 impl ClusterService {
     /// A run that the caller may see. To others, it looks like one that does not exist.
-    fn known_run(&self, id: &str, caller: &Caller) -> Result<(Run, u64), Status> {
+    pub(super) fn known_run(&self, id: &str, caller: &Caller) -> Result<(Run, u64), Status> {
         let missing = || Status::not_found(format!("there is no run `{id}`"));
         let (run, revision) = records::run(&self.0.barn, id).map_err(status)?.ok_or_else(missing)?;
         if self.can(caller, Permission::ReadRuns, &run.herd)? { Ok((run, revision)) } else { Err(missing()) }

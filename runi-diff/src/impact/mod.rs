@@ -22,9 +22,11 @@ use super::finding::Hit;
 use super::text::base_name;
 use data_path::DataPath;
 use flow::{Flow, Lineage, flow};
-use runi_model::ir::{Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
+use runi_model::glob::parents;
+use runi_model::ir::{ContractBinding, Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
 use runi_model::sql::{Influence, SqlEngine};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The plans of another workspace of the repository.
 #[derive(Debug, Clone, PartialEq)]
@@ -142,6 +144,29 @@ impl<'a> ImpactIndex<'a> {
     pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
         let own = self.by_contract.get(contract).into_iter().flatten().copied();
         self.source_hits(contract, own.chain(self.external_readers(contract)).collect(), columns)
+    }
+
+    /// The places that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
+    /// `None` stands for all. Returns `None` if none of them has the column.
+    #[must_use]
+    pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<Hit>> {
+        let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
+            of.is_none_or(|of| of == name || contract.as_ref().is_some_and(|binding| binding.contract.name == of))
+        };
+        let (mut sources, mut exists) = (Vec::new(), false);
+        for (at, plan) in self.own_plans() {
+            for (index, node) in plan.pipeline.nodes.iter().enumerate() {
+                let is_source = matches!(&node.kind, NodeKind::Source(source) if is_named(&node.name, &source.contract));
+                sources.extend((is_source && node.schema.names().any(|name| name == column)).then_some((at, index)));
+            }
+            for sink in plan.pipeline.sinks.iter().filter(|sink| is_named(&sink.name, &sink.contract)) {
+                if sink.columns.iter().any(|written| written.name == column) {
+                    exists = true;
+                    sources.extend(self.readers(plan, sink));
+                }
+            }
+        }
+        (exists || !sources.is_empty()).then(|| self.source_hits(of.unwrap_or_default(), sources, &[column.to_owned()]))
     }
 
     /// The places that use columns of the contract which these sources read.
@@ -273,8 +298,16 @@ impl<'a> ImpactIndex<'a> {
     fn readers(&self, writer: &IndexedPlan<'_>, sink: &SinkNode) -> Vec<PlanPosition> {
         let Some(path) = DataPath::new(writer.directory, &sink.location.path) else { return Vec::new() };
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
-        let globs = self.by_glob.iter().filter(|(glob, _)| glob.overlaps(&path)).map(|(_, reader)| reader);
-        exact.chain(globs).copied().collect()
+        // A source can read the directory in which the file is, or some of the partitions of the output.
+        let has_file = |reader: &&PlanPosition| {
+            matches!(self.node(**reader), Some((_, Node { kind: NodeKind::Source(source), .. }))
+                if source.location.format.record_format().has_file(path.as_str()))
+        };
+        let above = parents(path.as_str()).filter_map(|parent| self.by_path.get(parent)).flatten().filter(has_file);
+        let directory = format!("{}/", path.as_str());
+        let below = self.by_path.range(directory.clone()..).take_while(|(read, _)| read.starts_with(&directory)).flat_map(|(_, read)| read);
+        let globs = self.by_glob.iter().filter(|(glob, _)| glob.overlaps(&path) || glob.as_str().starts_with(&directory));
+        exact.chain(above).chain(below).chain(globs.map(|(_, reader)| reader)).copied().collect()
     }
 
     fn hit(&self, plan: &IndexedPlan<'_>, origin: &Origin, stage: &str, column: &str, distance: u32) -> Hit {

@@ -29,13 +29,15 @@ pub enum Permission {
     ApplyHerd,
     #[serde(rename = "write:secrets")]
     WriteSecrets,
+    #[serde(rename = "write:annotations")]
+    WriteAnnotations,
 }
 
 /// The words that stand for several permissions. Each permission is in one of them.
 const GROUPS: [(&str, &[Permission]); 4] = [
     ("read", Permission::READ),
     ("run", &[Permission::StartRuns, Permission::CancelRuns]),
-    ("approve", &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ReadAudit]),
+    ("approve", &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ReadAudit, Permission::WriteAnnotations]),
     ("secrets", &[Permission::WriteSecrets]),
 ];
 
@@ -97,6 +99,7 @@ impl Permission {
             Self::ApplyScenarios => ("apply:scenarios", "apply scenarios"),
             Self::ApplyHerd => ("apply:herd", "change the settings"),
             Self::WriteSecrets => ("write:secrets", "change secrets"),
+            Self::WriteAnnotations => ("write:annotations", "annotate datasets"),
         }
     }
 }

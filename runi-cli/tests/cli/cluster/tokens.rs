@@ -31,7 +31,7 @@ fn claims(token: &str) -> Value {
 }
 
 impl Cluster {
-    fn token_of(&self, name: &str) -> String {
+    pub(super) fn token_of(&self, name: &str) -> String {
         let login: Value = serde_json::from_slice(&std::fs::read(self.account(name)).unwrap()).unwrap();
         login["token"].as_str().unwrap().to_owned()
     }

@@ -1,0 +1,262 @@
+//! The datasets that the scenarios of one environment read and write, and which are made from which.
+
+use runi_model::contract::{Contract, Mask};
+use runi_model::graph::Graph;
+use runi_model::ir::{ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place};
+use runi_model::name::slug;
+use runi_model::sql::Certainty;
+use runi_model::types::DataType;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Datasets refer to each other by their positions in `datasets`.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    pub workspace: String,
+    pub environment: String,
+    pub datasets: Vec<Dataset>,
+    by_id: BTreeMap<String, usize>,
+}
+
+/// What a sink writes, or an input: what a source reads, if no sink of the workspace writes it.
+#[derive(Debug)]
+pub struct Dataset {
+    pub id: String,
+    pub herd: String,
+    /// A path, or the address of a file or a table.
+    pub place: String,
+    /// Such as `parquet`.
+    pub format: &'static str,
+    pub contract: Option<Arc<ContractBinding>>,
+    pub columns: Vec<Column>,
+    /// `None` for an input.
+    pub writer: Option<Writer>,
+    /// The scenarios of its herd that read it.
+    pub readers: BTreeSet<String>,
+    pub upstream: BTreeSet<usize>,
+    pub downstream: BTreeSet<usize>,
+}
+
+#[derive(Debug)]
+pub struct Writer {
+    pub scenario: String,
+    pub sink: String,
+    pub is_quarantine: bool,
+}
+
+/// The position of a dataset, and that of one of its columns.
+pub(crate) type ColumnAt = (usize, usize);
+
+#[derive(Debug)]
+pub struct Column {
+    pub name: String,
+    pub ty: DataType,
+    pub mask: Option<Mask>,
+    /// Whether `upstream` has exactly the columns from which its values come.
+    pub certainty: Certainty,
+    pub upstream: BTreeSet<ColumnAt>,
+    pub downstream: BTreeSet<ColumnAt>,
+}
+
+impl Column {
+    fn new(name: &str, ty: &DataType, mask: Option<Mask>) -> Self {
+        let (upstream, downstream) = (BTreeSet::new(), BTreeSet::new());
+        Self { name: name.to_owned(), ty: ty.clone(), mask, certainty: Certainty::Exact, upstream, downstream }
+    }
+}
+
+impl Dataset {
+    #[must_use]
+    pub fn contract(&self) -> Option<&Contract> {
+        self.contract.as_ref().map(|binding| &binding.contract)
+    }
+
+    /// Empty if its contract names none.
+    #[must_use]
+    pub fn owner(&self) -> &str {
+        self.contract().and_then(|contract| contract.owner.as_ref()).map_or("", |owner| &owner.name)
+    }
+
+    /// The scenario that writes it, or those that read an input.
+    pub fn scenarios(&self) -> impl Iterator<Item = &String> {
+        let readers = self.readers.iter().filter(|_| self.writer.is_none());
+        self.writer.iter().map(|writer| &writer.scenario).chain(readers)
+    }
+}
+
+/// 16 hexadecimal digits. They are part of the names of pages.
+#[must_use]
+pub fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> String {
+    let hash = blake3::hash([&slug(workspace), &slug(environment), herd, place].join("\0").as_bytes());
+    hash.to_hex().chars().take(16).collect()
+}
+
+/// Where a sink writes. With `outputs`, an environment writes somewhere else than the scenario says.
+#[must_use]
+pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
+    let path = &sink.location.path;
+    match (outputs, &sink.location.format, path.rsplit_once('/')) {
+        (None, ..) => path.clone(),
+        (_, Format::Postgres { .. }, Some((database, table))) => format!("{database}/{environment}_{table}"),
+        _ if path.starts_with(runi_state::DIRECTORY) => path.clone(),
+        (Some(outputs), ..) => path_in_place(outputs, path),
+    }
+}
+
+/// The query of a web address can have a signature that permits reading.
+fn shown_place(location: &Location) -> &str {
+    let path = location.path.as_str();
+    path.split_once('?').filter(|_| path.starts_with("http")).map_or(path, |(address, _)| address)
+}
+
+fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&Node, &SourceNode)> {
+    pipeline.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None })
+}
+
+/// The names of the sources from which a sink gets its rows.
+fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
+    let mut reached = BTreeSet::from([sink.input]);
+    // The inputs of a node come before it.
+    for node in pipeline.nodes.iter().rev() {
+        match &node.kind {
+            NodeKind::Rows(rows) if reached.contains(&node.id) => drop(reached.insert(rows.input)),
+            NodeKind::Query(query) if reached.contains(&node.id) => reached.extend(query.views.iter().map(|(_, view)| view)),
+            _ => {}
+        }
+    }
+    let is_read = |node: &Node| sink.route == Route::Invalid || reached.contains(&node.id);
+    sources(pipeline).filter(|(node, _)| is_read(node)).map(|(node, _)| node.name.as_str()).collect()
+}
+
+impl Catalog {
+    /// `outputs` is that of the environment.
+    #[must_use]
+    pub fn new(workspace: &str, environment: &str, outputs: Option<&str>, pipelines: &[Pipeline]) -> Self {
+        let mut catalog = Self { workspace: workspace.to_owned(), environment: environment.to_owned(), ..Self::default() };
+        let sinks = || pipelines.iter().flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (pipeline, sink)));
+        let written: Vec<usize> =
+            sinks().map(|(pipeline, sink)| catalog.add_output(pipeline, sink, &place(sink, environment, outputs))).collect();
+        // Each sink is a node, and then each source. So the rules that order scenarios also decide which source reads which sink.
+        let paths = |sink: &SinkNode| [Some(sink.location.path.clone()), sink.location.partition_files(&sink.partition)];
+        let writers = sinks().map(|(_, sink)| (None, paths(sink)));
+        let read = |(_, source): (_, &'_ SourceNode)| source.location.format.record_format();
+        let readers = pipelines.iter().flat_map(sources).map(|both| (Some((both.1.location.path.as_str(), read(both))), [None, None]));
+        let graph = Graph::new(writers.chain(readers).map(|(read, paths)| (read, paths.into_iter().flatten())));
+        let (mut next_source, mut next_sink) = (written.len().., written.iter());
+        for pipeline in pipelines {
+            let mut datasets: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+            for ((node, source), at) in sources(pipeline).zip(&mut next_source) {
+                let mut found: Vec<usize> = graph.upstream(at).iter().filter_map(|sink| written.get(*sink).copied()).collect();
+                if found.is_empty() {
+                    found.push(catalog.add_input(pipeline, node, source));
+                }
+                let herd = catalog.herd(pipeline);
+                for at in &found {
+                    if let Some(dataset) = catalog.datasets.get_mut(*at).filter(|dataset| dataset.herd == herd) {
+                        dataset.readers.insert(pipeline.slug.clone());
+                    }
+                }
+                datasets.insert(&node.name, found);
+            }
+            for (sink, at) in pipeline.sinks.iter().zip(&mut next_sink) {
+                catalog.connect(pipeline, sink, *at, &datasets);
+            }
+        }
+        catalog
+    }
+
+    /// The position of a dataset, and the dataset.
+    #[must_use]
+    pub fn find(&self, id: &str) -> Option<(usize, &Dataset)> {
+        let at = *self.by_id.get(id)?;
+        Some((at, self.datasets.get(at)?))
+    }
+
+    /// A column and its dataset.
+    #[must_use]
+    pub fn column(&self, (dataset, column): ColumnAt) -> Option<(&Dataset, &Column)> {
+        let dataset = self.datasets.get(dataset)?;
+        Some((dataset, dataset.columns.get(column)?))
+    }
+
+    /// Scenarios without a herd belong to one with the name of the workspace.
+    fn herd(&self, pipeline: &Pipeline) -> String {
+        pipeline.herd.clone().unwrap_or_else(|| slug(&self.workspace))
+    }
+
+    /// The position of the dataset of the scenario's herd at a place. Adds it if it is new.
+    fn add(&mut self, pipeline: &Pipeline, place: &str, location: &Location) -> usize {
+        let herd = self.herd(pipeline);
+        let id = dataset_id(&self.workspace, &self.environment, &herd, place);
+        *self.by_id.entry(id.clone()).or_insert_with(|| {
+            self.datasets.push(Dataset {
+                id,
+                herd,
+                place: place.to_owned(),
+                format: location.format.name(),
+                contract: None,
+                columns: Vec::new(),
+                writer: None,
+                readers: BTreeSet::new(),
+                upstream: BTreeSet::new(),
+                downstream: BTreeSet::new(),
+            });
+            self.datasets.len() - 1
+        })
+    }
+
+    fn add_output(&mut self, pipeline: &Pipeline, sink: &SinkNode, place: &str) -> usize {
+        let at = self.add(pipeline, place, &sink.location);
+        if let Some(dataset) = self.datasets.get_mut(at) {
+            let is_quarantine = sink.route == Route::Invalid;
+            dataset.writer = Some(Writer { scenario: pipeline.slug.clone(), sink: sink.name.clone(), is_quarantine });
+            dataset.contract.clone_from(&sink.contract);
+            dataset.columns = sink.columns.iter().map(|column| Column::new(&column.name, &column.ty, column.mask.clone())).collect();
+        }
+        at
+    }
+
+    /// Several sources may read an input. It has the first contract, and the columns of all.
+    fn add_input(&mut self, pipeline: &Pipeline, node: &Node, source: &SourceNode) -> usize {
+        let at = self.add(pipeline, shown_place(&source.location), &source.location);
+        if let Some(dataset) = self.datasets.get_mut(at).filter(|dataset| dataset.writer.is_none()) {
+            dataset.contract = dataset.contract.take().or_else(|| source.contract.clone());
+            for column in &node.schema.columns {
+                if dataset.columns.iter().all(|known| known.name != column.name) {
+                    dataset.columns.push(Column::new(&column.name, &column.ty, None));
+                }
+            }
+        }
+        at
+    }
+
+    /// Adds the lineage of a sink. `read` has the datasets of each source.
+    fn connect(&mut self, pipeline: &Pipeline, sink: &SinkNode, at: usize, read: &BTreeMap<&str, Vec<usize>>) {
+        // A source can read what the sink held before the run.
+        let datasets = |source: &str| read.get(source).into_iter().flatten().copied().filter(|other| *other != at);
+        for from in sources_of(pipeline, sink).into_iter().flat_map(datasets) {
+            self.datasets.get_mut(from).map(|dataset| dataset.downstream.insert(at));
+            self.datasets.get_mut(at).map(|dataset| dataset.upstream.insert(from));
+        }
+        for lineage in pipeline.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns) {
+            let Some(to) = self.column_named(at, &lineage.column) else { continue };
+            let origins = lineage.from.iter().flat_map(|(from, _)| datasets(&from.view).map(move |dataset| (dataset, &from.column)));
+            let origins: BTreeSet<ColumnAt> = origins.filter_map(|(dataset, name)| self.column_named(dataset, name)).collect();
+            for from in &origins {
+                self.column_mut(*from).map(|column| column.downstream.insert(to));
+            }
+            if let Some(column) = self.column_mut(to) {
+                column.certainty.clone_from(&lineage.certainty);
+                column.upstream = origins;
+            }
+        }
+    }
+
+    fn column_named(&self, dataset: usize, name: &str) -> Option<ColumnAt> {
+        Some((dataset, self.datasets.get(dataset)?.columns.iter().position(|column| column.name == name)?))
+    }
+
+    fn column_mut(&mut self, (dataset, column): ColumnAt) -> Option<&mut Column> {
+        self.datasets.get_mut(dataset)?.columns.get_mut(column)
+    }
+}

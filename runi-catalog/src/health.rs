@@ -1,0 +1,82 @@
+//! Whether a dataset is good, and why not.
+
+use crate::catalog::Dataset;
+use runi_api::v1::RunSummary;
+use runi_api::v1::run::State;
+use runi_model::text::{age, plural};
+use std::time::{Duration, SystemTime};
+
+/// What is known about the runs of a scenario.
+#[derive(Debug, Clone, Default)]
+pub struct Outcome {
+    /// The last run that has ended, unless it was cancelled. `None` also if the viewer may not see runs.
+    pub last: Option<RunSummary>,
+    /// When a run has last succeeded.
+    pub published: Option<SystemTime>,
+    /// By how much it is late for its schedule.
+    pub late: Option<Duration>,
+}
+
+/// The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    Failed,
+    Stale,
+    Flawed,
+    Empty,
+    Good,
+    /// No scenario of the workspace writes it, so no run says whether it is good.
+    Input,
+}
+
+impl Health {
+    pub const ALL: [Self; 6] = [Self::Failed, Self::Stale, Self::Flawed, Self::Empty, Self::Good, Self::Input];
+
+    /// Its name in addresses and styles, and for people.
+    #[must_use]
+    pub fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Failed => ("failed", "Failed"),
+            Self::Stale => ("stale", "Stale"),
+            Self::Flawed => ("flawed", "Bad rows"),
+            Self::Empty => ("empty", "No run yet"),
+            Self::Good => ("good", "Good"),
+            Self::Input => ("input", "Input"),
+        }
+    }
+
+    /// The health of a dataset, and the reason for it. The reason is empty if the name says everything.
+    #[must_use]
+    pub fn of(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
+        if dataset.writer.is_none() {
+            return (Self::Input, String::new());
+        }
+        let last = outcome.last.as_ref();
+        if let Some(run) = last.filter(|run| run.state() != State::Succeeded) {
+            return (Self::Failed, run.reason.clone());
+        }
+        if let Some(late) = outcome.late {
+            return (Self::Stale, format!("it is {} late for its schedule", age(late.as_secs())));
+        }
+        let Some(published) = outcome.published else { return (Self::Empty, String::new()) };
+        let since = now.duration_since(published).unwrap_or_default();
+        let promised = dataset.contract().and_then(|contract| contract.freshness.as_ref()).map(|freshness| freshness.within);
+        if let Some(within) = promised.filter(|within| since > Duration::from_millis(within.ms)) {
+            return (Self::Stale, format!("it was published {} ago, but its contract promises {within}", age(since.as_secs())));
+        }
+        let Some(run) = last else { return (Self::Good, String::new()) };
+        // Other checks let the run fail.
+        if let Some(check) = run.checks.iter().find(|check| !check.holds) {
+            return (Self::Stale, format!("`{}` does not hold: {}", check.title, check.observed));
+        }
+        let Some(rule) = run.broken_rules.first() else { return (Self::Good, String::new()) };
+        let reason = match run.rows_quarantined {
+            0 => format!("a warning for {}: {}", plural(rule.rows, "row"), rule.title),
+            rows => {
+                let rule = run.broken_rules.iter().find(|rule| rule.policy == "quarantine").unwrap_or(rule);
+                format!("{} quarantined; most often for: {}", plural(rows, "row"), rule.title)
+            }
+        };
+        (Self::Flawed, reason)
+    }
+}

@@ -1,0 +1,81 @@
+//! The pages that only a cluster has.
+
+use super::parts::{count, table, text, with_query};
+use super::{Name, Site};
+use maud::{Markup, html};
+use runi_api::v1::{Agent, Member, Resources, Status};
+
+/// A herd, and what it does at the moment.
+#[derive(Debug, Default)]
+pub struct HerdRow {
+    pub name: String,
+    pub doc: String,
+    /// The members of each role.
+    pub roles: Vec<(String, Vec<String>)>,
+    /// 0 stands for no limit.
+    pub quotas: Resources,
+    pub used: Resources,
+    pub running: u64,
+    pub waiting: u64,
+}
+
+/// Cores and memory, each as a part of a limit.
+fn usage(used: Resources, limits: Resources) -> [Markup; 2] {
+    let part = |used: u64, limit: u64, one: f64, unit: &str| {
+        let amount = |amount: u64| (amount as f64 / one * 10.0).round() / 10.0;
+        html! { (amount(used)) @if limit > 0 { " of " (amount(limit)) } (unit) }
+    };
+    [part(used.cpu_milli, limits.cpu_milli, 1e3, ""), part(used.memory, limits.memory, f64::from(1 << 30), " GiB")]
+}
+
+#[must_use]
+pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
+    let row = |herd: &HerdRow| {
+        let [cores, memory] = usage(herd.used, herd.quotas);
+        [
+            html! { a href=(with_query(&Name::Datasets.file(), &[("herd", &herd.name)])) { (herd.name) } small { (herd.doc) } },
+            html! { @for (role, members) in &herd.roles { div { b { (role) } ": " (members.join(", ")) } } },
+            count(herd.running),
+            count(herd.waiting),
+            cores,
+            memory,
+        ]
+    };
+    let content = html! {
+        @if herds.is_empty() { p { "There are no herds whose runs you may see." } }
+        @else { (table("Herds", ["Herd", "Roles", "#Running", "#Waiting", "#Cores", "#Memory"], herds.iter().map(row))) }
+    };
+    site.page(Name::Herds, "Herds", &content)
+}
+
+#[must_use]
+pub fn machines(site: &Site<'_>, status: &Status) -> String {
+    let badge = |(class, label): (&str, &str)| html! { span.badge.(class) { (label) } };
+    let member = |member: &Member| {
+        let state = match member {
+            Member { connected: false, .. } => ("failed", "Does not answer"),
+            Member { disk_full: true, .. } => ("failed", "Disk is full"),
+            Member { leader: true, .. } => ("good", "Leads"),
+            _ => ("good", "Follows"),
+        };
+        [text(&member.name), badge(state), text(&member.address)]
+    };
+    let agent = |agent: &Agent| {
+        let state = match agent {
+            Agent { connected: false, .. } => ("failed", "Not connected"),
+            Agent { drained: true, .. } => ("stale", "Drained"),
+            _ => ("good", "Ready"),
+        };
+        let mut labels: Vec<String> = agent.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        labels.sort();
+        let [cores, memory] = usage(agent.used.unwrap_or_default(), agent.capacity.unwrap_or_default());
+        [text(&agent.name), badge(state), text(labels.join(", ")), cores, memory]
+    };
+    let content = html! {
+        h2 { "Run scenarios" }
+        (table("Agents", ["Machine", "State", "Labels", "#Cores", "#Memory"], status.agents.iter().map(agent)))
+        h2 { "Store the state" }
+        (table("Members", ["Machine", "State", "Address"], status.members.iter().map(member)))
+    };
+    site.page(Name::Machines, "Machines", &content)
+}

@@ -1,0 +1,144 @@
+//! The pages of one dataset.
+
+use super::datasets::contract;
+use super::lineage::{self, Label};
+use super::parts::{ago, facts, health, sentence, table, text, timestamp};
+use super::runs::{broken_rules, checks, run_table};
+use super::{Name, Row, Site};
+use crate::catalog::{Catalog, Column, ColumnAt, Dataset};
+use crate::health::Health;
+use maud::{Markup, html};
+use runi_api::v1::{Annotation, ContractVersion, RunSummary};
+use runi_model::sql::Certainty;
+
+/// What was stored about a dataset over time, newest first.
+#[derive(Debug, Default)]
+pub struct History {
+    pub runs: Vec<RunSummary>,
+    pub versions: Vec<ContractVersion>,
+    pub annotations: Vec<Annotation>,
+}
+
+/// `None` if the viewer may not see the dataset.
+fn visible<'c>(site: &Site<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c Dataset> {
+    catalog.datasets.get(at).filter(|dataset| (site.shows)(&dataset.herd))
+}
+
+fn column_link(dataset: &Dataset, column: usize) -> String {
+    format!("{}#column-{column}", Name::Columns(&dataset.id).file())
+}
+
+/// The dataset at the position `at` of its catalog. `health_of` gives the health of the others.
+#[must_use]
+pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, health_of: &dyn Fn(&Dataset) -> Health) -> String {
+    let Row { catalog, dataset, outcome } = row;
+    let (status, reason) = Health::of(dataset, outcome, site.now);
+    let neighbors = |at: usize, is_upstream: bool| {
+        let dataset = visible(site, catalog, at);
+        dataset.into_iter().flat_map(|dataset| if is_upstream { &dataset.upstream } else { &dataset.downstream }).copied().collect()
+    };
+    let label = |at: usize| {
+        let dataset = visible(site, catalog, at)?;
+        let (class, detail) = health_of(dataset).names();
+        let is_quarantine = dataset.writer.as_ref().is_some_and(|writer| writer.is_quarantine);
+        let (class, detail) = if is_quarantine { ("input", "Quarantine") } else { (class, detail) };
+        Some(Label { name: dataset.place.clone(), detail: detail.to_owned(), class, link: Name::Dataset(&dataset.id).file() })
+    };
+    let content = html! {
+        p.verdict.(status.names().0) {
+            (health(status)) " " (sentence(&reason))
+            @if status == Health::Input { "No scenario of this workspace writes it." }
+            @if let Some(last) = &outcome.last { " " a href=(Name::Run(&last.id).file()) { "See the last run" } }
+        }
+        @if let Some(doc) = dataset.contract().map(|contract| &contract.doc).filter(|doc| !doc.is_empty()) { p.doc { (sentence(doc)) } }
+        (about(site, row))
+        @if !history.annotations.is_empty() {
+            h2 { "Annotations" }
+            (table("Annotations", ["Name", "Text", "By", "Time"], history.annotations.iter().map(|annotation| {
+                [text(&annotation.name), text(&annotation.text), text(&annotation.changed_by), timestamp(annotation.changed)]
+            })))
+        }
+        @if let Some(last) = outcome.last.as_ref().filter(|last| !last.checks.is_empty() || !last.broken_rules.is_empty()) {
+            h2 { "Quality of the last run" }
+            (checks(&last.checks))
+            (broken_rules(&last.broken_rules))
+        }
+        h2 { "Lineage" }
+        (lineage::around(at, &neighbors, &label))
+        @if !dataset.columns.is_empty() { h2 { "Columns" } (column_table(dataset)) }
+        @if !history.runs.is_empty() {
+            h2 { @if dataset.writer.is_some() { "Runs" } @else { "Runs that read it" } }
+            (run_table(&history.runs, dataset.writer.as_ref().map(|writer| writer.sink.as_str())))
+        }
+        @if !history.versions.is_empty() {
+            h2 { "Versions of the contract" }
+            (table("Versions of the contract", ["Contract", "Hash", "Applied", "By"], history.versions.iter().map(|version| {
+                let hash = html! { code { (version.hash.chars().take(19).collect::<String>()) } };
+                [html! { (version.contract) " " (version.version) }, hash, timestamp(version.applied), text(&version.by)]
+            })))
+        }
+    };
+    site.page(Name::Datasets, &dataset.place, &content)
+}
+
+fn about(site: &Site<'_>, Row { catalog, dataset, outcome }: Row<'_>) -> Markup {
+    let of_contract =
+        |fact: &dyn Fn(&runi_model::contract::Contract) -> Option<String>| text(dataset.contract().and_then(fact).unwrap_or_default());
+    facts([
+        ("Owner", text(dataset.owner())),
+        ("Contact", of_contract(&|contract| contract.owner.as_ref()?.contact.clone())),
+        ("Contract", contract(dataset)),
+        ("Published", outcome.published.map(|published| ago(site, published)).unwrap_or_default()),
+        ("Freshness", of_contract(&|contract| contract.freshness.as_ref().map(|fresh| format!("{} on {}", fresh.within, fresh.column)))),
+        ("Classification", of_contract(&|contract| Some(contract.classification?.as_str().to_owned()))),
+        ("Compliance", of_contract(&|contract| Some(contract.compliance.join(", ")))),
+        ("Retention", of_contract(&|contract| Some(contract.retention?.to_string()))),
+        ("Written by", text(dataset.writer.as_ref().map_or("", |writer| &writer.scenario))),
+        ("Format", text(dataset.format)),
+        ("Herd", text(&dataset.herd)),
+        ("Workspace", html! { (catalog.workspace) ", " (catalog.environment) }),
+    ])
+}
+
+fn column_table(dataset: &Dataset) -> Markup {
+    let row = |(at, column): (usize, &Column)| {
+        let field = dataset.contract().and_then(|contract| contract.field(&column.name));
+        let notes = html! {
+            @if field.is_some_and(|field| field.is_required()) { span.badge.empty { "required" } " " }
+            @if let Some(kind) = field.and_then(|field| field.sensitivity.pii.as_ref()) { span.badge.stale { "personal: " (kind) } " " }
+            @if let Some(mask) = &column.mask { span.badge.input { "mask: " (mask.name()) } " " }
+            @if let Some(unit) = field.and_then(|field| field.unit.as_ref()) { span.badge.empty { (unit) } " " }
+            @if field.is_some_and(|field| field.deprecated.is_some()) { span.badge.stale { "deprecated" } }
+        };
+        let name = html! { a href=(column_link(dataset, at)) { (column.name) } };
+        [name, html! { code { (column.ty) } }, notes, text(field.map_or("", |field| &field.description))]
+    };
+    table("Columns", ["Column", "Type", "Notes", "Meaning"], dataset.columns.iter().enumerate().map(row))
+}
+
+/// The lineage of each column of the dataset at the position `at`.
+#[must_use]
+pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize) -> String {
+    let visible = |at: ColumnAt| catalog.column(at).filter(|(dataset, _)| (site.shows)(&dataset.herd));
+    let neighbors = |at: ColumnAt, is_upstream: bool| {
+        visible(at).into_iter().flat_map(|(_, column)| if is_upstream { &column.upstream } else { &column.downstream }).copied().collect()
+    };
+    let label = |at: ColumnAt| {
+        let (dataset, column) = visible(at)?;
+        let name = column.mask.as_ref().map_or_else(|| column.name.clone(), |mask| format!("{} ({})", column.name, mask.name()));
+        Some(Label { name, detail: dataset.place.clone(), class: "input", link: column_link(dataset, at.1) })
+    };
+    let content = html! {
+        p { "These are the columns from which the values come, and those into which they go. " a href=(Name::Dataset(&dataset.id).file()) { "Back to the dataset" } }
+        @for (number, column) in dataset.columns.iter().enumerate() {
+            h2 id={ "column-" (number) } { (column.name) }
+            @match &column.certainty {
+                Certainty::Exact => {}
+                Certainty::Approximate => p { "Its values may come from only some of these columns." },
+                Certainty::Opaque(reason) => p { "It is not known where its values come from: " (reason) },
+            }
+            (lineage::around((at, number), &neighbors, &label))
+        }
+    };
+    site.page(Name::Datasets, &format!("Columns of {}", dataset.place), &content)
+}

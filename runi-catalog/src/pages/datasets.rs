@@ -1,0 +1,104 @@
+//! The first page: all datasets, with the worst ones first.
+
+use super::parts::{ago, health, sentence, table, text, with_query};
+use super::{Name, Site, parameter};
+use crate::catalog::{Catalog, Dataset};
+use crate::health::{Health, Outcome};
+use maud::{Markup, html};
+use runi_model::text::{number, plural};
+
+/// How many datasets a server shows on a page.
+const PAGE: usize = 100;
+
+/// A dataset, and what is known about the runs of its scenario.
+#[derive(Clone, Copy)]
+pub struct Row<'a> {
+    pub catalog: &'a Catalog,
+    pub dataset: &'a Dataset,
+    pub outcome: &'a Outcome,
+}
+
+impl Row<'_> {
+    /// Everything by which people look for it, in lower case.
+    fn words(&self) -> String {
+        let Self { catalog, dataset, .. } = self;
+        let contract = dataset.contract().map_or("", |contract| &contract.name);
+        let names = [&dataset.place, contract, dataset.owner(), &dataset.herd, &catalog.workspace, &catalog.environment];
+        let columns = dataset.columns.iter().map(|column| column.name.as_str());
+        names.into_iter().chain(dataset.scenarios().map(String::as_str)).chain(columns).collect::<Vec<_>>().join(" ").to_lowercase()
+    }
+}
+
+/// The name of the contract of a dataset, and its version.
+pub(super) fn contract(dataset: &Dataset) -> Markup {
+    html! { @if let Some(contract) = dataset.contract() { (contract.name) @if let Some(version) = contract.version { " " (version) } } }
+}
+
+/// `query` can have `find`, `herd`, `health` and `page`.
+#[must_use]
+pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
+    let [find, herd, wanted, page] = ["find", "herd", "health", "page"].map(|name| parameter(query, name));
+    let words: Vec<String> = find.split_whitespace().take(10).map(str::to_lowercase).collect();
+    let is_found = |row: &&Row<'_>| {
+        words.is_empty() || {
+            let known = row.words();
+            words.iter().all(|word| known.contains(word))
+        }
+    };
+    // A quarantine has its own page. Here, it would show each problem a second time.
+    let listed = rows.iter().filter(|row| row.dataset.writer.as_ref().is_none_or(|writer| !writer.is_quarantine));
+    let listed = listed.filter(|row| herd.is_empty() || row.dataset.herd == herd);
+    let mut found: Vec<_> = listed.filter(is_found).map(|row| (Health::of(row.dataset, row.outcome, site.now), row)).collect();
+    let counts = Health::ALL.map(|one| (one, found.iter().filter(|((health, _), _)| *health == one).count() as u64));
+    found.retain(|((health, _), _)| wanted.is_empty() || health.names().0 == wanted);
+    found.sort_by_key(|((health, _), row)| (*health, &row.dataset.place, &row.catalog.environment));
+
+    let size = if site.viewer.is_some() { PAGE } else { found.len().max(1) };
+    let pages = found.len().div_ceil(size).max(1);
+    let page = page.parse::<usize>().unwrap_or(1).clamp(1, pages);
+    let shown = || found.iter().skip((page - 1) * size).take(size);
+    let link = |health: &str, page: &str| {
+        with_query(&Name::Datasets.file(), &[("find", &find), ("herd", &herd), ("health", health), ("page", page)])
+    };
+    let cells = shown().map(|((status, reason), row)| {
+        let Row { catalog, dataset, outcome } = row;
+        [
+            html! {
+                a href=(Name::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.place) }
+                @if site.viewer.is_some() { small { (dataset.herd) " · " (catalog.environment) } }
+            },
+            html! { (health(*status)) @if !reason.is_empty() { small { (sentence(reason)) } } },
+            outcome.published.map(|published| ago(site, published)).unwrap_or_default(),
+            contract(dataset),
+            text(dataset.owner()),
+        ]
+    });
+    let content = html! {
+        ul.counts aria-label="Datasets by health" { @for (one, count) in counts { @if count > 0 { li.(one.names().0) {
+            @let (name, label) = one.names();
+            @if site.viewer.is_some() {
+                @let is_chosen = wanted == name;
+                a href=(link(if is_chosen { "" } else { name }, "")) aria-current=[is_chosen.then_some("true")] {
+                    b { (number(count)) } " " (label)
+                }
+            } @else { span { b { (number(count)) } " " (label) } }
+        } } } }
+        form role="search" action=(Name::Datasets.file()) data-filter[site.viewer.is_none()] hidden[site.viewer.is_none()] {
+            label for="find" { "Find a dataset, a column or an owner" }
+            input #find name="find" type="search" value=(find);
+            button { "Find" }
+        }
+        p #found role="status" { (plural(found.len() as u64, "dataset")) @if !herd.is_empty() { " of the herd " code { (herd) } } }
+        @if rows.is_empty() && site.viewer.is_some() {
+            p { (sentence("No scenario of your herds is applied yet, or you cannot `read:catalog`. `runi apply` sends a workspace to the cluster.")) }
+        } @else if !found.is_empty() {
+            (table("Datasets", ["Dataset", "Health", "Published", "Contract", "Owner"], cells))
+        }
+        @if pages > 1 { nav.pages aria-label="Pages" {
+            @if page > 1 { a rel="prev" href=(link(&wanted, &(page - 1).to_string())) { "Previous" } }
+            span { "Page " (page) " of " (pages) }
+            @if page < pages { a rel="next" href=(link(&wanted, &(page + 1).to_string())) { "Next" } }
+        } }
+    };
+    site.page(Name::Datasets, "Datasets", &content)
+}

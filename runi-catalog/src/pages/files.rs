@@ -1,0 +1,97 @@
+//! All pages of a workspace without a cluster.
+
+use super::{History, Name, Row, Site};
+use crate::catalog::{Catalog, Dataset};
+use crate::health::{Health, Outcome};
+use crate::summary::summarize;
+use runi_api::v1::run::State;
+use runi_api::v1::{Run, RunSummary};
+use runi_model::record::{RunRecord, RunStatus};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+/// How many runs of each scenario get a page, and how many the list of runs shows.
+const RUNS_OF_SCENARIO: usize = 20;
+const RUNS: usize = 200;
+
+/// A run of the log as a cluster describes it.
+fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
+    let time = |text: &str| text.parse().ok();
+    let failed = record.verdicts.iter().find(|verdict| !verdict.holds && verdict.kind != "freshness");
+    let failed = failed.map(|verdict| format!("`{}` does not hold: {}", verdict.title, verdict.observed));
+    let state = match record.status {
+        RunStatus::Succeeded => State::Succeeded,
+        RunStatus::Failed => State::Failed,
+        RunStatus::Interrupted => State::Cancelled,
+    };
+    Run {
+        id: record.run_id.clone(),
+        workspace: catalog.workspace.clone(),
+        environment: record.environment.clone(),
+        scenario: record.slug.clone(),
+        herd: herd.to_owned(),
+        state: state.into(),
+        reason: record.error.as_ref().map(|error| error.message.clone()).or(failed).unwrap_or_default(),
+        started: time(&record.started_at),
+        ended: time(&record.finished_at),
+        // Writing these values to memory cannot fail.
+        record: serde_json::to_string(record).unwrap_or_default(),
+        ..Run::default()
+    }
+}
+
+/// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest first.
+///
+/// # Errors
+/// The first error of `write`.
+pub fn write_all<E>(
+    catalog: &Catalog,
+    records: &[RunRecord],
+    now: SystemTime,
+    write: &mut dyn FnMut(&str, &str) -> Result<(), E>,
+) -> Result<(), E> {
+    let site = Site { viewer: None, now, shows: &|_| true };
+    let herds: BTreeMap<&String, &String> =
+        catalog.datasets.iter().flat_map(|dataset| dataset.scenarios().map(move |scenario| (scenario, &dataset.herd))).collect();
+    let mut runs: BTreeMap<&str, Vec<RunSummary>> = BTreeMap::new();
+    let mut outcomes: BTreeMap<&str, Outcome> = BTreeMap::new();
+    for record in records.iter().rev().filter(|record| record.environment == catalog.environment) {
+        // The log is a file of the workspace, so an id could be a path.
+        let file = Name::Run(&record.run_id).file();
+        let Some(herd) = herds.get(&record.slug).filter(|_| Name::parse(&file).is_some()) else { continue };
+        let (known, outcome) = (runs.entry(&record.slug).or_default(), outcomes.entry(&record.slug).or_default());
+        if record.status == RunStatus::Succeeded && outcome.published.is_none() {
+            outcome.published = record.finished_at.parse::<prost_types::Timestamp>().ok().and_then(|time| time.try_into().ok());
+        }
+        if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
+            let run = described(record, catalog, herd);
+            write(&file, &super::run(&site, &run, Some(catalog)))?;
+            let summary = summarize(&run);
+            if outcome.last.is_none() && run.state() != State::Cancelled {
+                outcome.last = Some(summary.clone());
+            }
+            known.push(summary);
+        }
+    }
+    let unknown = Outcome::default();
+    let outcome = |dataset: &Dataset| dataset.writer.as_ref().and_then(|writer| outcomes.get(writer.scenario.as_str())).unwrap_or(&unknown);
+    let rows: Vec<Row<'_>> = catalog.datasets.iter().map(|dataset| Row { catalog, dataset, outcome: outcome(dataset) }).collect();
+    for (at, row) in rows.iter().enumerate() {
+        let own = row.dataset.scenarios().filter_map(|scenario| runs.get(scenario.as_str())).flatten();
+        let history = History { runs: newest(own, RUNS_OF_SCENARIO), ..History::default() };
+        let page = super::dataset(&site, *row, at, &history, &|other| Health::of(other, outcome(other), now).0);
+        write(&Name::Dataset(&row.dataset.id).file(), &page)?;
+        write(&Name::Columns(&row.dataset.id).file(), &super::columns(&site, catalog, row.dataset, at))?;
+    }
+    write(&Name::Runs.file(), &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""))?;
+    write(&Name::Quarantine.file(), &super::quarantine(&site, &rows))?;
+    write(&Name::Datasets.file(), &super::datasets(&site, &rows, ""))
+}
+
+/// IDs sort by time.
+fn newest<'r>(runs: impl Iterator<Item = &'r RunSummary>, limit: usize) -> Vec<RunSummary> {
+    let mut runs: Vec<&RunSummary> = runs.collect();
+    runs.sort_by_key(|run| Reverse(&run.id));
+    runs.into_iter().take(limit).cloned().collect()
+}

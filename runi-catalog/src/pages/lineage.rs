@@ -1,0 +1,145 @@
+//! Draws the lineage around one dataset or column. Only its surroundings are visited, so the size of the whole graph does not matter.
+
+use maud::{Markup, html};
+use runi_model::text::number;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many steps are drawn in each direction.
+const DEPTH: usize = 2;
+/// How many nodes are drawn at each step, and how many direct neighbors are listed.
+const DRAWN: usize = 8;
+const LISTED: usize = 200;
+/// The size of a node, and the distances between the corners of two, in pixels.
+const WIDTH: usize = 200;
+const HEIGHT: usize = 46;
+const STEP_X: usize = 240;
+const STEP_Y: usize = 56;
+/// How many characters fit into a node.
+const CHARACTERS: usize = 24;
+
+pub(super) struct Label {
+    pub name: String,
+    pub detail: String,
+    pub class: &'static str,
+    pub link: String,
+}
+
+/// The nodes from which a node is made if the flag is set, and else those that are made from it.
+type Neighbors<'a, N> = &'a dyn Fn(N, bool) -> Vec<N>;
+/// `None` if the viewer may not see the node.
+type Labels<'a, N> = &'a dyn Fn(N) -> Option<Label>;
+
+/// The nodes at one distance from the center.
+struct Layer<N> {
+    nodes: Vec<N>,
+    /// How many others there are.
+    more: usize,
+}
+
+/// The end of a path says more than its start.
+fn fitted(text: &str) -> String {
+    match text.chars().count().checked_sub(CHARACTERS) {
+        None | Some(0) => text.to_owned(),
+        Some(excess) => std::iter::once('…').chain(text.chars().skip(excess + 1)).collect(),
+    }
+}
+
+/// From left to right.
+fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>> {
+    let mut seen = BTreeSet::from([center]);
+    let mut layers = vec![Layer { nodes: vec![center], more: 0 }];
+    for is_upstream in [true, false] {
+        for _ in 0..DEPTH {
+            // Neighbors stay in the order of their nodes, so that few lines cross.
+            let last = layers.last().into_iter().flat_map(|layer| &layer.nodes);
+            let mut nodes: Vec<N> = last.flat_map(|node| neighbors(*node, is_upstream)).filter(|node| seen.insert(*node)).collect();
+            if nodes.is_empty() {
+                break;
+            }
+            let more = nodes.len().saturating_sub(DRAWN);
+            nodes.truncate(DRAWN);
+            layers.push(Layer { nodes, more });
+        }
+        if is_upstream {
+            layers.reverse();
+        }
+    }
+    layers
+}
+
+/// A drawing, and the direct neighbors as lists, which screen readers and phones show better.
+pub(super) fn around<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<'_, N>) -> Markup {
+    let [upstream, downstream] = [true, false].map(|is_upstream| neighbors(center, is_upstream));
+    if upstream.is_empty() && downstream.is_empty() {
+        return html! { p { "It is not made from anything else here, and nothing is made from it." } };
+    }
+    html! {
+        (drawing(center, neighbors, label))
+        div.neighbors { @for (title, nodes) in [("Made from", upstream), ("Used for", downstream)] { @if !nodes.is_empty() {
+            details open[nodes.len() <= DRAWN] {
+                summary { (title) " (" (number(nodes.len() as u64)) ")" }
+                ul {
+                    @for node in nodes.iter().take(LISTED) { li { @match label(*node) {
+                        Some(label) => { a href=(label.link) { (label.name) } " " small { (label.detail) } }
+                        None => "data of another herd",
+                    } } }
+                    @if nodes.len() > LISTED { li { "and " (number((nodes.len() - LISTED) as u64)) " more" } }
+                }
+            }
+        } } }
+    }
+}
+
+fn drawing<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<'_, N>) -> Markup {
+    let layers = layers(center, neighbors);
+    let rows = |layer: &Layer<N>| layer.nodes.len() + usize::from(layer.more > 0);
+    let (width, height) = (layers.len() * STEP_X + WIDTH + 4 - STEP_X, layers.iter().map(rows).max().unwrap_or(1) * STEP_Y);
+    let corner =
+        |column: usize, layer: &Layer<N>, row: usize| (column * STEP_X + 2, (height - rows(layer) * STEP_Y) / 2 + row * STEP_Y + 4);
+    let mut corners: BTreeMap<N, (usize, usize)> = BTreeMap::new();
+    for (column, layer) in layers.iter().enumerate() {
+        corners.extend(layer.nodes.iter().enumerate().map(|(row, node)| (*node, corner(column, layer, row))));
+    }
+    // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of its ends.
+    let mut lines = BTreeSet::new();
+    for (node, own) in &corners {
+        lines.extend(neighbors(*node, true).iter().filter_map(|other| Some((*corners.get(other)?, *own))));
+        lines.extend(neighbors(*node, false).iter().filter_map(|other| Some((*own, *corners.get(other)?))));
+    }
+    let path = |((from_x, from_y), (to_x, to_y)): ((usize, usize), (usize, usize))| {
+        let (from_x, from_y, to_y) = (from_x + WIDTH, from_y + HEIGHT / 2, to_y + HEIGHT / 2);
+        let middle = (from_x + to_x) / 2;
+        format!("M{from_x} {from_y}C{middle} {from_y} {middle} {to_y} {to_x} {to_y}m-7 -4l7 4l-7 4")
+    };
+    // The lists say the same, so the drawing is hidden from screen readers and from the keyboard.
+    html! { svg.lineage aria-hidden="true" width=(width) viewBox={ "0 0 " (width) " " (height) } {
+        @for line in lines.into_iter().filter(|(from, to)| to.0 == from.0 + STEP_X) { path d=(path(line)) {} }
+        @for (node, (x, y)) in &corners { g.center[*node == center] transform={ "translate(" (x) " " (y) ")" } { @match label(*node) {
+            Some(label) => a.(label.class) href=(label.link) tabindex="-1" {
+                title { (label.name) ": " (label.detail) }
+                rect width=(WIDTH) height=(HEIGHT) rx="6" {}
+                text x="10" y="19" { (fitted(&label.name)) }
+                text.detail x="10" y="37" { (fitted(&label.detail)) }
+            },
+            None => { rect.hidden width=(WIDTH) height=(HEIGHT) rx="6" {} text.detail x="10" y="28" { "data of another herd" } }
+        } } }
+        @for (column, layer) in layers.iter().enumerate() { @if layer.more > 0 {
+            @let (x, y) = corner(column, layer, layer.nodes.len());
+            text.detail x=(x + 10) y=(y + 19) { "and " (number(layer.more as u64)) " more" }
+        } }
+    } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_surroundings_of_a_node_are_drawn() {
+        // A tree without an end, in which each node has 100 children.
+        let neighbors =
+            |node: u64, is_upstream: bool| if is_upstream { vec![node / 100] } else { (node * 100..node * 100 + 100).collect() };
+        let sizes: Vec<_> = layers(1_000_000, &neighbors).iter().map(|layer| (layer.nodes[0], layer.nodes.len(), layer.more)).collect();
+        assert_eq!(sizes, [(100, 1, 0), (10_000, 1, 0), (1_000_000, 1, 0), (100_000_000, 8, 92), (10_000_000_000, 8, 792)]);
+    }
+}

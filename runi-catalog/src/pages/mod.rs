@@ -1,0 +1,182 @@
+//! The pages as HTML. They need no script. All are in one directory and link to each other by name, so they also work as files.
+
+mod cluster;
+mod dataset;
+mod datasets;
+mod files;
+mod lineage;
+mod parts;
+mod runs;
+
+pub use cluster::{HerdRow, herds, machines};
+pub use dataset::{History, columns, dataset};
+pub use datasets::{Row, datasets};
+pub use files::write_all;
+pub use runs::{quarantine, run, runs};
+
+use crate::web::POLICY;
+use maud::{DOCTYPE, Markup, html};
+use parts::{sentence, time};
+use std::time::SystemTime;
+
+/// A file that the pages load.
+pub struct Asset {
+    pub name: &'static str,
+    /// Its media type.
+    pub kind: &'static str,
+    pub text: &'static str,
+}
+
+pub const ASSETS: [Asset; 2] = [
+    Asset { name: "runi.css", kind: "text/css; charset=utf-8", text: include_str!("runi.css") },
+    Asset { name: "runi.js", kind: "text/javascript; charset=utf-8", text: include_str!("runi.js") },
+];
+
+/// The name of a page. Datasets and runs are named by their ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Name<'a> {
+    Datasets,
+    Dataset(&'a str),
+    Columns(&'a str),
+    Runs,
+    Run(&'a str),
+    Quarantine,
+    Herds,
+    Machines,
+}
+
+impl<'a> Name<'a> {
+    /// Reads the name of a file, such as `runs.html`. An empty one stands for the first page.
+    #[must_use]
+    pub fn parse(file: &'a str) -> Option<Self> {
+        let stem = if file.is_empty() { "index" } else { file.strip_suffix(".html")? };
+        if !stem.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return None;
+        }
+        Some(match stem.split_once('-').unwrap_or((stem, "")) {
+            ("index", "") => Self::Datasets,
+            ("runs", "") => Self::Runs,
+            ("quarantine", "") => Self::Quarantine,
+            ("herds", "") => Self::Herds,
+            ("machines", "") => Self::Machines,
+            ("dataset", id) => Self::Dataset(id),
+            ("columns", id) => Self::Columns(id),
+            ("run", id) => Self::Run(id),
+            _ => return None,
+        })
+    }
+
+    #[must_use]
+    pub fn file(self) -> String {
+        match self {
+            Self::Datasets => "index.html".to_owned(),
+            Self::Dataset(id) => format!("dataset-{id}.html"),
+            Self::Columns(id) => format!("columns-{id}.html"),
+            Self::Runs => "runs.html".to_owned(),
+            Self::Run(id) => format!("run-{id}.html"),
+            Self::Quarantine => "quarantine.html".to_owned(),
+            Self::Herds => "herds.html".to_owned(),
+            Self::Machines => "machines.html".to_owned(),
+        }
+    }
+}
+
+/// The pages in the menu. Only a cluster has those after the first three.
+const MENU: [(Name<'static>, &str); 5] = [
+    (Name::Datasets, "Datasets"),
+    (Name::Runs, "Runs"),
+    (Name::Quarantine, "Quarantine"),
+    (Name::Herds, "Herds"),
+    (Name::Machines, "Machines"),
+];
+
+/// Who looks at the pages, and when.
+#[derive(Clone, Copy)]
+pub struct Site<'a> {
+    /// The account for which a cluster renders the pages. `None` if they are files, which cannot answer a query.
+    pub viewer: Option<&'a str>,
+    pub now: SystemTime,
+    /// Whether the viewer may see the datasets of a herd.
+    pub shows: &'a dyn Fn(&str) -> bool,
+}
+
+impl Site<'_> {
+    /// `section` is the item of the menu to which the page belongs.
+    fn page(&self, section: Name<'_>, title: &str, content: &Markup) -> String {
+        let menu = MENU.iter().take(if self.viewer.is_some() { MENU.len() } else { 3 });
+        let body = html! {
+            a.skip href="#content" { "Skip to the content" }
+            header {
+                span.brand { "Runi" }
+                nav aria-label="Sections" { ul { @for (name, label) in menu {
+                    li { a href=(name.file()) aria-current=[(*name == section).then_some("true")] { (label) } }
+                } } }
+            }
+            main #content { h1 { (title) } (content) }
+            footer {
+                "As of " (time(self.now))
+                @if let Some(viewer) = self.viewer { ", for " a href=(SIGN_IN) { (viewer) } }
+            }
+        };
+        document(title, &body)
+    }
+
+    /// A page that only says something, such as that a dataset does not exist.
+    #[must_use]
+    pub fn message(&self, title: &str, text: &str) -> String {
+        self.page(Name::Run(""), title, &html! { p { (sentence(text)) } })
+    }
+}
+
+/// The page on which people sign in and out.
+pub const SIGN_IN: &str = "account.html";
+
+fn document(title: &str, body: &Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content=(POLICY);
+                title { (title) " · Runi" }
+                link rel="icon" href="data:,";
+                link rel="stylesheet" href="runi.css";
+                script src="runi.js" defer {}
+            }
+            body { (body) }
+        }
+    };
+    page.into_string()
+}
+
+/// A page without a menu, for somebody who may not see the others.
+#[must_use]
+pub fn notice(title: &str, text: &str) -> String {
+    document(title, &html! { main.narrow { h1 { (title) } p { (sentence(text)) } } })
+}
+
+/// Asks for a token. `problem` is why the last one was refused, and `is_signed_in` that the browser has one.
+#[must_use]
+pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
+    let body = html! { main.narrow {
+        h1 { "Sign in to Runi" }
+        @if let Some(problem) = problem { p.verdict.failed role="alert" { (sentence(problem)) } }
+        p { (sentence("`runi auth token --for 8h` prints a token that can only read. `runi dashboard` needs none.")) }
+        form method="post" action=(SIGN_IN) {
+            label for="token" { "Token" }
+            input #token name="token" type="password" autocomplete="off" required;
+            button { "Sign in" }
+        }
+        @if is_signed_in {
+            form method="post" action=(SIGN_IN) { button { "Sign out" } a href=(Name::Datasets.file()) { "Back to the datasets" } }
+        }
+    } };
+    document("Sign in", &body)
+}
+
+/// The value of a parameter in a query such as `find=orders&page=2`. Empty if it is missing.
+#[must_use]
+pub fn parameter(query: &str, name: &str) -> String {
+    url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
+}

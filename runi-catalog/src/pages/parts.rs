@@ -1,0 +1,86 @@
+//! What several pages have.
+
+use super::Site;
+use crate::health::Health;
+use chrono::{DateTime, SecondsFormat};
+use maud::{Markup, html};
+use prost_types::Timestamp;
+use runi_api::v1::run::State;
+use runi_model::text::{age, number};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// A message in which names are in backticks.
+pub(super) fn sentence(text: &str) -> Markup {
+    html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
+}
+
+/// Such as `2026-01-05 06:00 UTC`.
+pub(super) fn time(at: SystemTime) -> Markup {
+    let seconds = at.duration_since(UNIX_EPOCH).ok().and_then(|since| i64::try_from(since.as_secs()).ok());
+    let Some(at) = seconds.and_then(|seconds| DateTime::from_timestamp(seconds, 0)) else { return html! {} };
+    html! { time datetime=(at.to_rfc3339_opts(SecondsFormat::Secs, true)) { (at.format("%Y-%m-%d %H:%M UTC")) } }
+}
+
+pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
+    at.and_then(|at| at.try_into().ok()).map(time).unwrap_or_default()
+}
+
+/// Such as `5m ago`. Files are read later than they are written, so they have the time itself.
+pub(super) fn ago(site: &Site<'_>, at: SystemTime) -> Markup {
+    if site.viewer.is_none() {
+        return time(at);
+    }
+    html! { (age(site.now.duration_since(at).unwrap_or_default().as_secs())) " ago" }
+}
+
+/// The word says it, too, so nobody has to tell colours apart.
+pub(super) fn health(health: Health) -> Markup {
+    let (class, label) = health.names();
+    html! { span.badge.(class) { (label) } }
+}
+
+pub(super) fn state(state: State) -> Markup {
+    let (class, label) = match state {
+        State::Succeeded => ("good", "Succeeded"),
+        State::Failed => ("failed", "Failed"),
+        State::Skipped => ("stale", "Skipped"),
+        State::Cancelled => ("empty", "Cancelled"),
+        State::Running => ("input", "Running"),
+        State::Waiting | State::Unspecified => ("empty", "Waiting"),
+    };
+    html! { span.badge.(class) { (label) } }
+}
+
+/// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in which the cells have labels.
+pub(super) fn table<const N: usize>(caption: &str, header: [&str; N], rows: impl IntoIterator<Item = [Markup; N]>) -> Markup {
+    let columns = header.map(|name| name.strip_prefix('#').map_or((name, None), |name| (name, Some("number"))));
+    // Browsers forget what a table is when its style changes, unless it has roles.
+    html! { table role="table" aria-label=(caption) {
+        thead { tr role="row" { @for (name, class) in columns { th role="columnheader" scope="col" class=[class] { (name) } } } }
+        tbody { @for row in rows { tr role="row" {
+            @for ((name, class), cell) in columns.iter().zip(row) { td role="cell" class=[*class] data-label=(name) { (cell) } }
+        } } }
+    } }
+}
+
+pub(super) fn text(text: impl AsRef<str>) -> Markup {
+    html! { (text.as_ref()) }
+}
+
+pub(super) fn count(count: u64) -> Markup {
+    text(number(count))
+}
+
+/// Pairs of a term and its value. Those without a value are left out.
+pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
+    html! { dl { @for (term, value) in facts { @if !value.0.is_empty() { div { dt { (term) } dd { (value) } } } } } }
+}
+
+/// A link to a page with a query. Empty values are left out.
+pub(super) fn with_query(file: &str, parameters: &[(&str, &str)]) -> String {
+    let mut query = url::form_urlencoded::Serializer::new(String::new());
+    match query.extend_pairs(parameters.iter().filter(|(_, value)| !value.is_empty())).finish() {
+        query if query.is_empty() => file.to_owned(),
+        query => format!("{file}?{query}"),
+    }
+}

@@ -1,0 +1,176 @@
+//! The pages of runs: where each row went, and why rows were quarantined.
+
+use super::parts::{count, facts, sentence, state, table, text, timestamp, with_query};
+use super::{Name, Row, Site};
+use crate::catalog::Catalog;
+use crate::summary::{self, sum};
+use maud::{Markup, html};
+use runi_api::v1::run::State;
+use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
+use runi_model::record::{FileRecord, RunRecord, StageRecord};
+use runi_model::text::{bytes, duration, number, plural};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// How many scenarios the page of the quarantine shows.
+const QUARANTINES: usize = 100;
+
+/// With a sink, only its rows count as written.
+pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
+    let row = |run: &RunSummary| {
+        let written = run.rows_written.iter().filter(|(name, _)| sink.is_none_or(|sink| *name == sink)).map(|(_, rows)| *rows);
+        let has_counts = run.state() == State::Succeeded || run.rows_read > 0;
+        let [read, quarantined, written, took] = match has_counts {
+            true => [count(run.rows_read), count(run.rows_quarantined), count(sum(written)), text(duration(run.duration_ms))],
+            false => Default::default(),
+        };
+        [
+            html! { a href=(Name::Run(&run.id).file()) { (run.scenario) " " (run.interval) } small { (timestamp(run.time)) " · " (run.environment) } },
+            html! { (state(run.state())) @if run.state() != State::Succeeded { small { (sentence(&run.reason)) } } },
+            read,
+            quarantined,
+            written,
+            took,
+        ]
+    };
+    table("Runs", ["Run", "State", "#Read", "#Quarantined", "#Written", "#Took"], runs.iter().map(row))
+}
+
+pub(super) fn checks(checks: &[CheckResult]) -> Markup {
+    let row = |check: &CheckResult| {
+        let result = html! { @if check.holds { span.badge.good { "Holds" } } @else { span.badge.failed { "Does not hold" } } };
+        [html! { (sentence(&check.title)) small { (check.kind) } }, result, sentence(&check.observed)]
+    };
+    html! { @if !checks.is_empty() { (table("Checks", ["Check", "Result", "Observed"], checks.iter().map(row))) } }
+}
+
+pub(super) fn broken_rules(rules: &[BrokenRule]) -> Markup {
+    let row = |rule: &BrokenRule| [sentence(&rule.title), text(&rule.stage), text(&rule.policy), count(rule.rows)];
+    html! { @if !rules.is_empty() { (table("Broken rules", ["Broken rule", "Stage", "Policy", "#Rows"], rules.iter().map(row))) } }
+}
+
+/// `older` is the value of `before` for the next page, or empty.
+#[must_use]
+pub fn runs(site: &Site<'_>, runs: &[RunSummary], older: &str) -> String {
+    let content = html! {
+        @if runs.is_empty() { p { "There are no runs that you may see." } } @else { (run_table(runs, None)) }
+        @if !older.is_empty() {
+            nav.pages aria-label="Pages" { a rel="next" href=(with_query(&Name::Runs.file(), &[("before", older)])) { "Older runs" } }
+        }
+    };
+    site.page(Name::Runs, "Runs", &content)
+}
+
+/// `catalog` is that of its workspace and environment, if it still has one.
+#[must_use]
+pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>) -> String {
+    let record = serde_json::from_str::<RunRecord>(&run.record).ok();
+    let class = match run.state() {
+        State::Succeeded => "good",
+        State::Failed => "failed",
+        _ => "empty",
+    };
+    let of_record = |fact: &dyn Fn(&RunRecord) -> String| text(record.as_ref().map(fact).unwrap_or_default());
+    let content = html! {
+        p.verdict.(class) { (state(run.state())) " " (sentence(&run.reason)) }
+        (facts([
+            ("Interval", of_record(&|record| record.interval.clone().unwrap_or_default())),
+            ("Started", timestamp(run.started)),
+            ("Took", of_record(&|record| duration(record.duration_ms))),
+            ("Started by", text(&run.started_by)),
+            ("Machine", text(&run.agent)),
+            ("Herd", text(&run.herd)),
+            ("Workspace", html! { (run.workspace) ", " (run.environment) }),
+            ("ID", html! { code { (run.id) } }),
+        ]))
+        @if let Some(record) = &record { (recorded(site, run, record, catalog)) }
+        @if !run.events.is_empty() {
+            h2 { "Events" }
+            (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&event.message)])))
+        }
+    };
+    site.page(Name::Runs, &format!("Run of {}", run.scenario), &content)
+}
+
+fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Catalog>) -> Markup {
+    let own =
+        catalog.iter().flat_map(|catalog| &catalog.datasets).filter(|dataset| dataset.herd == run.herd && (site.shows)(&dataset.herd));
+    let written = own.filter_map(|dataset| Some((dataset.writer.as_ref().filter(|writer| writer.scenario == run.scenario)?, dataset)));
+    let links: BTreeMap<&str, String> =
+        written.map(|(writer, dataset)| (writer.sink.as_str(), Name::Dataset(&dataset.id).file())).collect();
+    let (rules, results) = (summary::broken_rules(record), summary::checks(record));
+    html! {
+        @if !record.stages.is_empty() {
+            h2 { "Where the rows went" }
+            (table("Stages", ["Stage", "#In", "#Passed", "#Quarantined", "#Filtered", "#Consumed"], record.stages.iter().map(stage)))
+        }
+        @if !rules.is_empty() || !results.is_empty() { h2 { "Quality" } (checks(&results)) (broken_rules(&rules)) }
+        @if !record.drift.is_empty() {
+            h2 { "Differences from the contracts" }
+            ul { @for drift in &record.drift { li { code { (drift.source) } ": " (sentence(&drift.message)) } } }
+        }
+        @if !record.inputs.is_empty() { h2 { "Read" } (files("Source", &record.inputs, &BTreeMap::new())) }
+        @if !record.outputs.is_empty() { h2 { "Written" } (files("Sink", &record.outputs, &links)) }
+    }
+}
+
+fn stage(stage: &StageRecord) -> [Markup; 6] {
+    let clauses = stage.filtered.iter().filter(|clause| clause.rows > 0);
+    let name = html! { (stage.name) @for clause in clauses { small { (number(clause.rows)) " filtered by " code { (clause.clause) } } } };
+    let unless_zero = |rows: u64| {
+        if rows == 0 {
+            html! {}
+        } else {
+            count(rows)
+        }
+    };
+    let filtered = sum(stage.filtered.iter().map(|clause| clause.rows));
+    [name, count(stage.rows_in), count(stage.passed), unless_zero(stage.quarantined), unless_zero(filtered), unless_zero(stage.consumed)]
+}
+
+/// The sums for each source or sink. Paths are left out, because those of partitions have values of columns.
+fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Markup {
+    let mut by_name: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
+    files.iter().for_each(|file| by_name.entry(&file.name).or_default().push(file));
+    let row = |(name, files): (&str, Vec<&FileRecord>)| {
+        [
+            html! { @if let Some(link) = links.get(name) { a href=(link) { (name) } } @else { (name) } },
+            count(files.len() as u64),
+            count(sum(files.iter().map(|file| file.rows))),
+            text(bytes(sum(files.iter().map(|file| file.bytes)))),
+        ]
+    };
+    table(&format!("{kind}s"), [kind, "#Files", "#Rows", "#Size"], by_name.into_iter().map(row))
+}
+
+/// The scenarios whose last run has quarantined rows.
+#[must_use]
+pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
+    let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&Row<'_>>)> = BTreeMap::new();
+    for row in rows {
+        if let Some(last) = row.outcome.last.as_ref().filter(|last| last.rows_quarantined > 0) {
+            let (_, places) = by_run.entry(&last.id).or_insert((last, Vec::new()));
+            places.extend(row.dataset.writer.iter().filter(|writer| writer.is_quarantine).map(|_| row));
+        }
+    }
+    let mut found: Vec<_> = by_run.into_values().collect();
+    found.sort_by_key(|(run, _)| Reverse(run.rows_quarantined));
+    let content = html! {
+        p {
+            "The last runs have quarantined " (plural(sum(found.iter().map(|(run, _)| run.rows_quarantined)), "row"))
+            @if !found.is_empty() { " in " (plural(found.len() as u64, "scenario")) } ". "
+            @if found.len() > QUARANTINES { "These are the " (QUARANTINES) " with the most." }
+        }
+        @for (run, places) in found.iter().take(QUARANTINES) {
+            h2 { (run.scenario) " " small { (run.herd) " · " (run.environment) } }
+            p {
+                a href=(Name::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
+                " has read " (plural(run.rows_read, "row")) ", and quarantined " (number(run.rows_quarantined)) ". "
+                @for row in places { "They are in " a href=(Name::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
+                @if places.is_empty() { (sentence("They were only counted, because the scenario has no sink with `on=invalid`.")) }
+            }
+            (broken_rules(&run.broken_rules))
+        }
+    };
+    site.page(Name::Quarantine, "Quarantine", &content)
+}

@@ -1,0 +1,81 @@
+//! What is kept of a run. A summary is small, so that a scenario can have a long history.
+
+use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
+use runi_model::record::{RunRecord, StageKind};
+use std::cmp::Reverse;
+
+/// The greatest number of checks, of broken rules, and of characters in a text.
+const MAX_ITEMS: usize = 20;
+const MAX_TEXT: usize = 300;
+/// The greatest number of sinks.
+const MAX_SINKS: usize = 200;
+
+fn short(text: &str) -> String {
+    text.char_indices().nth(MAX_TEXT).and_then(|(end, _)| text.get(..end)).map_or_else(|| text.to_owned(), |start| format!("{start}…"))
+}
+
+/// The numbers come from an agent, so their sum may be too large.
+pub(crate) fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
+    numbers.fold(0, u64::saturating_add)
+}
+
+/// The rules that rows have broken, the most frequent first.
+pub(crate) fn broken_rules(record: &RunRecord) -> Vec<BrokenRule> {
+    let mut broken = Vec::new();
+    for stage in &record.stages {
+        broken.extend(stage.rules.iter().filter(|rule| rule.rows > 0).map(|rule| BrokenRule {
+            stage: short(&stage.name),
+            title: short(&rule.title),
+            policy: rule.on_fail.as_str().to_owned(),
+            rows: rule.rows,
+        }));
+    }
+    broken.sort_by_key(|rule| Reverse(rule.rows));
+    broken
+}
+
+/// Those that do not hold are first.
+pub(crate) fn checks(record: &RunRecord) -> Vec<CheckResult> {
+    let checks = record.verdicts.iter().map(|verdict| CheckResult {
+        kind: short(&verdict.kind),
+        title: short(&verdict.title),
+        holds: verdict.holds,
+        observed: short(&verdict.observed),
+    });
+    let mut checks: Vec<CheckResult> = checks.collect();
+    checks.sort_by_key(|check| check.holds);
+    checks
+}
+
+/// A run without a record has no counts.
+#[must_use]
+pub fn summarize(run: &Run) -> RunSummary {
+    let mut summary = RunSummary {
+        id: run.id.clone(),
+        workspace: run.workspace.clone(),
+        environment: run.environment.clone(),
+        herd: run.herd.clone(),
+        scenario: run.scenario.clone(),
+        state: run.state,
+        reason: short(&run.reason),
+        time: run.ended.or(run.started).or(run.created),
+        ..RunSummary::default()
+    };
+    let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) else { return summary };
+    for file in &record.outputs {
+        let has_room = summary.rows_written.len() < MAX_SINKS;
+        if has_room || summary.rows_written.contains_key(&file.name) {
+            let rows = summary.rows_written.entry(short(&file.name)).or_default();
+            *rows = rows.saturating_add(file.rows);
+        }
+    }
+    RunSummary {
+        duration_ms: record.duration_ms,
+        interval: short(record.interval.as_deref().unwrap_or_default()),
+        rows_read: sum(record.stages.iter().filter(|stage| stage.kind == StageKind::Source).map(|stage| stage.rows_in)),
+        rows_quarantined: sum(record.stages.iter().map(|stage| stage.quarantined)),
+        checks: checks(&record).into_iter().take(MAX_ITEMS).collect(),
+        broken_rules: broken_rules(&record).into_iter().take(MAX_ITEMS).collect(),
+        ..summary
+    }
+}

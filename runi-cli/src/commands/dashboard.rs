@@ -1,0 +1,111 @@
+//! `runi dashboard`: passes the pages of the cluster on to a browser on this machine. The browser needs no token, and need not trust the
+//! certificate of the cluster.
+
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use runi_api::v1::GetPageRequest;
+use runi_catalog::pages::{SIGN_IN, notice};
+use runi_catalog::web::{self, LOCAL_HOSTS, asset, check_site, html};
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "It prints an address for your browser, and goes on until you press Ctrl+C. The pages show what your account may see. Without a cluster, use `runi docs build`.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412"
+)]
+pub(crate) struct DashboardArgs {
+    /// Port on this machine (default: any that is free)
+    #[arg(long, value_name = "PORT")]
+    pub port: Option<u16>,
+}
+
+/// A page that a browser wants, and where the answer goes.
+type Wish = (GetPageRequest, oneshot::Sender<Response<String>>);
+
+struct Proxy {
+    /// Other users of this machine can reach the port, so all paths begin with a secret. A cookie would also go to other ports.
+    secret: String,
+    wishes: mpsc::Sender<Wish>,
+}
+
+pub(super) fn exec(args: &DashboardArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let cluster = Cluster::connect().map_err(|error| error.hint("`runi docs build` writes the pages of a workspace without a cluster"))?;
+    let runtime = super::agent::runtime()?;
+    let in_use = |error| CommandError::environment(format!("cannot listen on this machine: {error}")).hint("`--port` names another port");
+    let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, args.port.unwrap_or_default()))).map_err(in_use)?;
+    let (wishes, wished) = mpsc::channel();
+    let proxy = Proxy { secret: uuid::Uuid::new_v4().simple().to_string(), wishes };
+    shell.print(&format!("http://{}/{}/", listener.local_addr().map_err(in_use)?, proxy.secret));
+    shell.status(Tone::Good, "Ready", "open this address in a browser; Ctrl+C ends the dashboard");
+    runtime.spawn(serve(listener, Arc::new(proxy)));
+    // The connection to the cluster belongs to this thread.
+    for (request, answer) in wished {
+        let response = match cluster.call(async |client| client.get_page(request.clone()).await) {
+            Ok(page) => web::page(page),
+            Err(error) => {
+                let text = std::iter::once(error.message).chain(error.hints).collect::<Vec<_>>().join("; ");
+                html(StatusCode::BAD_GATEWAY, notice("The cluster cannot answer", &text))
+            }
+        };
+        // The browser may have gone on.
+        let _ = answer.send(response);
+    }
+    Ok(Exit::Ok)
+}
+
+async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            // Such as too many open files.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let proxy = Arc::clone(&proxy);
+        tokio::spawn(async move {
+            let service = hyper::service::service_fn(|request| async { Ok::<_, Infallible>(proxy.answer(request).await) });
+            let mut server = hyper::server::conn::http1::Builder::new();
+            if let Err(error) = server.timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await {
+                tracing::debug!(%error, "a connection has ended");
+            }
+        });
+    }
+}
+
+impl Proxy {
+    async fn answer(&self, request: Request<Incoming>) -> Response<String> {
+        let refuse = |reason: &str| html(StatusCode::FORBIDDEN, notice("Refused", reason));
+        if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
+            return refuse(&reason);
+        }
+        let (secret, name) = request.uri().path().trim_start_matches('/').split_once('/').unwrap_or_default();
+        // Hashes are compared in constant time.
+        if blake3::hash(secret.as_bytes()) != blake3::hash(self.secret.as_bytes())
+            || !matches!(*request.method(), Method::GET | Method::HEAD)
+        {
+            return refuse("Open the whole address that `runi dashboard` has printed.");
+        }
+        if let Some(asset) = asset(name) {
+            return asset;
+        }
+        if name == SIGN_IN {
+            return html(
+                StatusCode::OK,
+                notice("Your account", "These pages use the credentials of `runi dashboard`. End it to sign out."),
+            );
+        }
+        let (answer, answered) = oneshot::channel();
+        let _ = self
+            .wishes
+            .send((GetPageRequest { name: name.to_owned(), query: request.uri().query().unwrap_or_default().to_owned() }, answer));
+        answered.await.unwrap_or_else(|_| refuse("`runi dashboard` has ended."))
+    }
+}

@@ -1,0 +1,155 @@
+//! The history of a dataset: the runs of its scenario, the contracts that it has had, and the notes of people. It stays when a dataset is
+//! removed, so a rollback brings it back.
+
+use crate::barn::{Barn, BarnError, Transaction};
+use crate::cluster::status;
+use crate::deployment::Declared;
+use crate::records::{RESULTS, message, scenario_path};
+use crate::runs::now;
+use prost::Message;
+use runi_api::v1::run::State;
+use runi_api::v1::{Annotation, ContractVersion, RunSummary};
+use runi_catalog::{Catalog, Dataset};
+use tonic::Status;
+
+/// How many runs of a scenario are kept, and how many contracts of a dataset.
+const KEPT_RUNS: usize = 1000;
+const KEPT_CONTRACTS: usize = 100;
+/// The greatest number of annotations of a dataset, and of characters in their names and texts.
+const MAX_ANNOTATIONS: usize = 50;
+const MAX_NAME: usize = 64;
+const MAX_TEXT: usize = 2000;
+
+/// Newest first.
+#[derive(Clone, PartialEq, Message)]
+struct Contracts {
+    #[prost(message, repeated, tag = "1")]
+    versions: Vec<ContractVersion>,
+}
+
+/// Sorted by name.
+#[derive(Clone, PartialEq, Message)]
+struct Annotations {
+    #[prost(message, repeated, tag = "1")]
+    annotations: Vec<Annotation>,
+}
+
+fn history_prefix(scenario_path: &str) -> String {
+    format!("history/{scenario_path}/")
+}
+
+fn contracts_key(dataset: &str) -> String {
+    format!("contracts/{dataset}")
+}
+
+fn annotations_key(dataset: &str) -> String {
+    format!("annotations/{dataset}")
+}
+
+/// Adds a run that has ended to the history of its scenario, and removes the oldest ones.
+pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunSummary) -> Result<Transaction, BarnError> {
+    let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
+    let prefix = history_prefix(&path);
+    // Runs that end at the same time remove the same one, so there may be several too many.
+    for old in barn.list_back(&prefix, "", KEPT_RUNS + 10)?.into_iter().skip(KEPT_RUNS - 1) {
+        transaction = transaction.remove(old.key);
+    }
+    // A cancelled run says nothing about the data.
+    if run.state() != State::Cancelled {
+        transaction = transaction.put(format!("{RESULTS}{path}"), run.encode_to_vec());
+    }
+    Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
+}
+
+/// The runs of the scenarios of a dataset, newest first. `before` is the id of a run, or empty.
+pub(crate) fn runs(barn: &Barn, catalog: &Catalog, dataset: &Dataset, before: &str, limit: usize) -> Result<Vec<RunSummary>, BarnError> {
+    let mut newest = std::collections::BTreeMap::new();
+    for scenario in dataset.scenarios() {
+        let prefix = history_prefix(&scenario_path(&catalog.workspace, &catalog.environment, &dataset.herd, scenario));
+        let before = if before.is_empty() { String::new() } else { format!("{prefix}{before}") };
+        for entry in barn.list_back(&prefix, &before, limit)? {
+            newest.insert(entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), entry);
+            if newest.len() > limit {
+                newest.pop_first();
+            }
+        }
+    }
+    newest.values().rev().map(message).collect()
+}
+
+/// Adds the contracts that differ from the last ones of their datasets. The transaction has to depend on the revision of the deployment.
+pub(crate) fn remember_contracts(
+    barn: &Barn,
+    mut transaction: Transaction,
+    declared: &Declared,
+    by: &str,
+) -> Result<Transaction, BarnError> {
+    for dataset in &declared.catalog.datasets {
+        let Some(binding) = &dataset.contract else { continue };
+        let new = ContractVersion {
+            contract: binding.contract.name.clone(),
+            version: binding.contract.version.map(|version| version.to_string()).unwrap_or_default(),
+            hash: binding.hash.clone(),
+            artifact: declared.deployment.artifact.clone(),
+            applied: now(),
+            by: by.to_owned(),
+        };
+        let mut versions = contracts(barn, &dataset.id)?;
+        if versions.first().is_none_or(|last| (&last.contract, &last.version, &last.hash) != (&new.contract, &new.version, &new.hash)) {
+            versions.insert(0, new);
+            versions.truncate(KEPT_CONTRACTS);
+            transaction = transaction.put(contracts_key(&dataset.id), Contracts { versions }.encode_to_vec());
+        }
+    }
+    Ok(transaction)
+}
+
+/// The contracts of a dataset, newest first.
+pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersion>, BarnError> {
+    Ok(barn.get(&contracts_key(dataset))?.map(|entry| message::<Contracts>(&entry)).transpose()?.unwrap_or_default().versions)
+}
+
+/// The annotations of a dataset, and their revision.
+pub(crate) fn annotations(barn: &Barn, dataset: &str) -> Result<(Vec<Annotation>, u64), BarnError> {
+    let Some(entry) = barn.get(&annotations_key(dataset))? else { return Ok((Vec::new(), 0)) };
+    Ok((message::<Annotations>(&entry)?.annotations, entry.revision))
+}
+
+/// Says what is wrong with an annotation.
+pub(crate) fn check_annotation(name: &str, text: &str) -> Result<(), String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || name.len() > MAX_NAME || !name.chars().all(is_allowed) {
+        return Err(format!("the name of an annotation has up to {MAX_NAME} letters, digits, `-`, `_` and `.`, such as `known-issue`"));
+    }
+    // Terminals would obey control characters.
+    if text.trim().is_empty() || text.chars().count() > MAX_TEXT || text.chars().any(char::is_control) {
+        return Err(format!("the text of an annotation is one line with 1 to {MAX_TEXT} characters"));
+    }
+    Ok(())
+}
+
+/// The transaction that sets an annotation, or removes it if there is no text, and this annotation.
+pub(crate) fn annotate(
+    barn: &Barn,
+    dataset: &str,
+    name: &str,
+    text: Option<String>,
+    by: &str,
+) -> Result<(Transaction, Annotation), Status> {
+    let (mut annotations, revision) = annotations(barn, dataset).map_err(status)?;
+    let at = annotations.partition_point(|known| known.name.as_str() < name);
+    let old = annotations.get(at).is_some_and(|known| known.name == name).then(|| annotations.remove(at));
+    let annotation = match text {
+        None => old.ok_or_else(|| Status::not_found(format!("the dataset has no annotation `{name}`")))?,
+        Some(_) if annotations.len() >= MAX_ANNOTATIONS => {
+            return Err(Status::failed_precondition(format!("a dataset has at most {MAX_ANNOTATIONS} annotations; remove one first")));
+        }
+        Some(text) => {
+            let new = Annotation { name: name.to_owned(), text, changed: now(), changed_by: by.to_owned() };
+            annotations.insert(at, new.clone());
+            new
+        }
+    };
+    let key = annotations_key(dataset);
+    Ok((Transaction::default().require(&key, revision).put(key, Annotations { annotations }.encode_to_vec()), annotation))
+}
