@@ -3,7 +3,7 @@
 use crate::catalog::Dataset;
 use runi_api::v1::RunSummary;
 use runi_api::v1::run::State;
-use runi_model::text::{age, plural};
+use runi_model::text::{age, number, plural};
 use std::time::{Duration, SystemTime};
 
 /// What is known about the runs of a scenario.
@@ -22,7 +22,7 @@ pub struct Outcome {
 pub enum Health {
     Failed,
     Stale,
-    Flawed,
+    Warning,
     Empty,
     Good,
     /// No scenario of the workspace writes it, so no run says whether it is good.
@@ -30,7 +30,7 @@ pub enum Health {
 }
 
 impl Health {
-    pub const ALL: [Self; 6] = [Self::Failed, Self::Stale, Self::Flawed, Self::Empty, Self::Good, Self::Input];
+    pub const ALL: [Self; 6] = [Self::Failed, Self::Stale, Self::Warning, Self::Empty, Self::Good, Self::Input];
 
     /// Its name in addresses and styles, and for people.
     #[must_use]
@@ -38,7 +38,7 @@ impl Health {
         match self {
             Self::Failed => ("failed", "Failed"),
             Self::Stale => ("stale", "Stale"),
-            Self::Flawed => ("flawed", "Bad rows"),
+            Self::Warning => ("warning", "Warning"),
             Self::Empty => ("empty", "No run yet"),
             Self::Good => ("good", "Good"),
             Self::Input => ("input", "Input"),
@@ -71,12 +71,12 @@ impl Health {
         }
         let Some(rule) = run.broken_rules.first() else { return (Self::Good, String::new()) };
         let reason = match run.rows_quarantined {
-            0 => format!("a warning for {}: {}", plural(rule.rows, "row"), rule.title),
+            0 => format!("the rule “{}” does not hold for {}", rule.title, plural(rule.rows, "row")),
             rows => {
                 let rule = run.broken_rules.iter().find(|rule| rule.policy == "quarantine").unwrap_or(rule);
-                format!("{} quarantined; most often for: {}", plural(rows, "row"), rule.title)
+                format!("{} quarantined, {} because of the rule “{}”", plural(rows, "row"), number(rule.rows), rule.title)
             }
         };
-        (Self::Flawed, reason)
+        (Self::Warning, reason)
     }
 }

@@ -48,7 +48,7 @@ pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, heal
         p.verdict.(status.names().0) {
             (health(status)) " " (sentence(&reason))
             @if status == Health::Input { "No scenario of this workspace writes it." }
-            @if let Some(last) = &outcome.last { " " a href=(Name::Run(&last.id).file()) { "See the last run" } }
+            @if let Some(last) = &outcome.last { br; a href=(Name::Run(&last.id).file()) { "See the last run" } }
         }
         @if let Some(doc) = dataset.contract().map(|contract| &contract.doc).filter(|doc| !doc.is_empty()) { p.doc { (sentence(doc)) } }
         (about(site, row))

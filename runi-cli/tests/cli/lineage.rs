@@ -7,7 +7,7 @@ use serde_json::Value;
 fn chain() -> Space {
     let space = Space::empty();
     space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
-    let order = "Contract: Order\n  region  string\n  amount  int64  @range(min=0)\n  note    string\n  is_paid  bool\n";
+    let order = "Contract: Order\n  region  string\n  amount  int64  @range(min=0)\n  note    string\n  is_paid  boolean\n";
     space.write("contracts/all.contract", format!("{order}\nContract: Sum\n  @owner(\"Sales\")\n\n  total  int64\n"));
     space.write("data/orders.csv", "region,amount,note,is_paid\neu,3,a,true\neu,-1,b,true\nus,4,c,false\n");
     space.write(
@@ -72,7 +72,7 @@ fn the_site_has_lineage_and_runs_and_replaces_only_its_own_pages() {
         texts.filter(|page| page.contains(part)).collect()
     };
     let index = space.text("site/index.html");
-    assert!(index.contains("<b>1</b> Bad rows") && index.contains("<b>2</b> Good") && index.contains("Sales"), "{index}");
+    assert!(index.contains("<b>1</b> Warning") && index.contains("<b>2</b> Good") && index.contains("Sales"), "{index}");
     assert!(space.text("site/quarantine.html").contains("out/bad.jsonl"));
     let sums = pages("<h1>out/sums/eu.csv").remove(0);
     assert!(["data/orders.csv", "out/clean", "out/top.csv"].iter().all(|place| sums.contains(&format!("<title>{place}: "))), "{sums}");
