@@ -1,5 +1,6 @@
 //! The datasets that the scenarios of one environment read and write, and which are made from which.
 
+use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::Graph;
 use runi_model::ir::{ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place};
@@ -101,12 +102,6 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
         _ if path.starts_with(runi_state::DIRECTORY) => path.clone(),
         (Some(outputs), ..) => path_in_place(outputs, path),
     }
-}
-
-/// The query of a web address can have a signature that permits reading.
-fn shown_place(location: &Location) -> &str {
-    let path = location.path.as_str();
-    path.split_once('?').filter(|_| path.starts_with("http")).map_or(path, |(address, _)| address)
 }
 
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&Node, &SourceNode)> {
@@ -218,7 +213,7 @@ impl Catalog {
 
     /// Several sources may read an input. It has the first contract, and the columns of all.
     fn add_input(&mut self, pipeline: &Pipeline, node: &Node, source: &SourceNode) -> usize {
-        let at = self.add(pipeline, shown_place(&source.location), &source.location);
+        let at = self.add(pipeline, &without_credentials(&source.location.path), &source.location);
         if let Some(dataset) = self.datasets.get_mut(at).filter(|dataset| dataset.writer.is_none()) {
             dataset.contract = dataset.contract.take().or_else(|| source.contract.clone());
             for column in &node.schema.columns {

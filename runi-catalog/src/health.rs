@@ -9,12 +9,21 @@ use std::time::{Duration, SystemTime};
 /// What is known about the runs of a scenario.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// The last run that has ended, unless it was cancelled. `None` also if the viewer may not see runs.
+    /// The last run that has ended, unless it was cancelled.
     pub last: Option<RunSummary>,
+    /// Whether the viewer may not see runs. It learns only the health.
+    pub is_hidden: bool,
     /// When a run has last succeeded.
     pub published: Option<SystemTime>,
     /// By how much it is late for its schedule.
     pub late: Option<Duration>,
+}
+
+impl Outcome {
+    /// The last run, if the viewer may see it.
+    pub(crate) fn shown_run(&self) -> Option<&RunSummary> {
+        self.last.as_ref().filter(|_| !self.is_hidden)
+    }
 }
 
 /// The worst comes first.
@@ -48,6 +57,11 @@ impl Health {
     /// The health of a dataset, and the reason for it. The reason is empty if the name says everything.
     #[must_use]
     pub fn of(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
+        let (health, reason) = Self::with_reason(dataset, outcome, now);
+        (health, if outcome.is_hidden { String::new() } else { reason })
+    }
+
+    fn with_reason(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
         if dataset.writer.is_none() {
             return (Self::Input, String::new());
         }

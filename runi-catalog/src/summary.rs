@@ -14,6 +14,25 @@ fn short(text: &str) -> String {
     text.char_indices().nth(MAX_TEXT).and_then(|(end, _)| text.get(..end)).map_or_else(|| text.to_owned(), |start| format!("{start}…"))
 }
 
+/// A web address can have a password before its host, and a signature in its query.
+pub(crate) fn without_credentials(text: &str) -> String {
+    let shown = |word: &str| {
+        let Some((scheme, rest)) = word.split_once("://").filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"))
+        else {
+            return word.to_owned();
+        };
+        let end: String = word.chars().next_back().filter(|last| is_separator(*last) && rest.contains('?')).into_iter().collect();
+        let rest = rest.split_once('?').map_or(rest, |(address, _)| address);
+        let host = rest.split('/').next().and_then(|authority| authority.rfind('@')).map_or(0, |at| at + 1);
+        format!("{scheme}://{}{end}", rest.get(host..).unwrap_or_default())
+    };
+    text.split_inclusive(is_separator).map(shown).collect()
+}
+
+fn is_separator(c: char) -> bool {
+    c == '`' || c.is_whitespace()
+}
+
 /// The numbers come from an agent, so their sum may be too large.
 pub(crate) fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
@@ -57,7 +76,7 @@ pub fn summarize(run: &Run) -> RunSummary {
         herd: run.herd.clone(),
         scenario: run.scenario.clone(),
         state: run.state,
-        reason: short(&run.reason),
+        reason: short(&without_credentials(&run.reason)),
         time: run.ended.or(run.started).or(run.created),
         ..RunSummary::default()
     };
@@ -77,5 +96,16 @@ pub fn summarize(run: &Run) -> RunSummary {
         checks: checks(&record).into_iter().take(MAX_ITEMS).collect(),
         broken_rules: broken_rules(&record).into_iter().take(MAX_ITEMS).collect(),
         ..summary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_lose_passwords_and_queries() {
+        let text = "cannot read `https://ann:secret@example.com/a@b.csv?sig=secret`: (http://example.com?secret ) is s3://bucket/?.csv";
+        assert_eq!(without_credentials(text), "cannot read `https://example.com/a@b.csv`: (http://example.com ) is s3://bucket/?.csv");
     }
 }

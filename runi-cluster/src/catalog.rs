@@ -1,7 +1,7 @@
 //! The catalog of a herd: what its scenarios write, and what their last successful runs have delivered.
 
 use crate::artifacts::blocking;
-use crate::barn::{Barn, BarnError, Transaction};
+use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::{Cluster, encode, status};
 use crate::deployment::{Declared, Deployed, Deployment};
 use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, from_json, json, message, scenario_path};
@@ -74,6 +74,8 @@ pub(crate) fn forget(mut transaction: Transaction, known: &Deployment, wanted: &
     for (name, before) in &known.scenarios {
         if wanted.scenarios.get(name).is_none_or(|after| after.herd != before.herd || places(after) != places(before)) {
             transaction = transaction.remove(delivered_key(&known.workspace, &known.environment, &before.herd, name));
+            transaction =
+                transaction.remove(format!("{RESULTS}{}", scenario_path(&known.workspace, &known.environment, &before.herd, name)));
         }
     }
     transaction
@@ -144,16 +146,26 @@ impl Cluster {
             let mut catalogs = Vec::new();
             for entry in cluster.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
                 if known.get(&entry.key).is_none_or(|(revision, _)| *revision != entry.revision) {
-                    let Deployment { artifact, environment, .. } = from_json(&entry).map_err(status)?;
-                    let (artifact, _directory) = cluster.open_artifact(&artifact).await?;
-                    let read = move || Declared::of(&artifact, &environment).map_err(|error| Status::internal(error.to_string()));
-                    let catalog = blocking(read).await?.map(|declared| declared.catalog).unwrap_or_default();
-                    known.insert(entry.key.clone(), (entry.revision, Arc::new(catalog)));
+                    match cluster.read_catalog(&entry).await {
+                        Ok(catalog) => drop(known.insert(entry.key.clone(), (entry.revision, Arc::new(catalog)))),
+                        // One workspace must not take the catalogs of all others away.
+                        Err(error) => {
+                            tracing::warn!(deployment = entry.key, error = error.message(), "the catalog lacks a deployment");
+                            continue;
+                        }
+                    }
                 }
                 catalogs.extend(known.get(&entry.key).map(|(_, catalog)| Arc::clone(catalog)));
             }
             Ok(catalogs)
         });
         read.await.map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    async fn read_catalog(&self, deployment: &Entry) -> Result<Catalog, Status> {
+        let Deployment { artifact, environment, .. } = from_json(deployment).map_err(status)?;
+        let (artifact, _directory) = self.open_artifact(&artifact).await?;
+        let read = move || Declared::of(&artifact, &environment).map_err(|error| Status::internal(error.to_string()));
+        Ok(blocking(read).await?.map(|declared| declared.catalog).unwrap_or_default())
     }
 }

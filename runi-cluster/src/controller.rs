@@ -8,7 +8,7 @@ use crate::decisions::Round;
 use crate::deployment::{Deployment, set_limits};
 use crate::machines::KnownMachine;
 use crate::records::{self, MACHINES, deployment_key, latest_key, put_run};
-use crate::runs::{change, decided_in, lose, note};
+use crate::runs::{WHOSE_OUTPUT, change, decided_in, lose, note};
 use crate::scheduler::{Load, Request, Wait, outcome, prioritized, rank, runs_on};
 use crate::tidy::tidy;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -213,9 +213,9 @@ fn upstream(cluster: &Cluster, run: &Run) -> Result<Upstream, BarnError> {
         match before.state() {
             State::Succeeded => {}
             State::Waiting | State::Running | State::Unspecified => waiting = Some(format!("waits for `{}`", before.scenario)),
-            State::Failed => return Ok(Upstream::Failed(format!("`{}`, whose output it reads, has failed", before.scenario))),
+            State::Failed => return Ok(Upstream::Failed(format!("`{}`, {WHOSE_OUTPUT}, has failed", before.scenario))),
             State::Cancelled | State::Skipped => {
-                return Ok(Upstream::Failed(format!("`{}`, whose output it reads, did not run", before.scenario)));
+                return Ok(Upstream::Failed(format!("`{}`, {WHOSE_OUTPUT}, did not run", before.scenario)));
             }
         }
     }

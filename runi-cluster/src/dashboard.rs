@@ -5,6 +5,9 @@
 
 use crate::identity::Owner;
 use crate::server::{self, HANDSHAKE, Services};
+use crate::tokens::Scope;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{AUTHORIZATION, COOKIE, LOCATION, SET_COOKIE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
@@ -78,9 +81,19 @@ async fn change_account(services: Services, address: IpAddr, form: Body) -> Resp
     }
     // The cluster knows the whole token, so one that it accepts has nothing that would end the cookie.
     match page(services, address, token.trim(), GetPageRequest::default()).await {
+        Ok(_) if !only_reads(token.trim()) => {
+            html(StatusCode::FORBIDDEN, sign_in(Some("This token can do more than read, so a browser should not keep it."), false))
+        }
         Ok(_) => redirect(DIRECTORY, Some(format!("{TOKEN}{}; {ATTRIBUTES}", token.trim()))),
         Err(error) => failed(&error),
     }
+}
+
+/// Browsers send a cookie to all ports of its host. The cluster must have accepted the token.
+fn only_reads(token: &str) -> bool {
+    let claims = token.split('.').nth(1).and_then(|claims| URL_SAFE_NO_PAD.decode(claims).ok());
+    let scope = claims.and_then(|claims| serde_json::from_slice::<Scope>(&claims).ok());
+    scope.is_some_and(|scope| scope.can.iter().all(|permission| permission.as_str().starts_with("read:")))
 }
 
 async fn page(services: Services, address: IpAddr, token: &str, wanted: GetPageRequest) -> Result<Page, Status> {

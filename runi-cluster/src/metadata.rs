@@ -1,17 +1,22 @@
-//! The history of a dataset: the runs of its scenario, the contracts that it has had, and the notes of people. It stays when a dataset is
-//! removed, so a rollback brings it back.
+//! The history of a dataset: the runs of its scenario, the contracts that it has had, and the notes of people. It stays for a while when a
+//! scenario is removed, so a rollback brings it back.
 
 use crate::barn::{Barn, BarnError, Transaction};
 use crate::cluster::status;
-use crate::deployment::Declared;
-use crate::records::{RESULTS, message, scenario_path};
-use crate::runs::now;
+use crate::deployment::{Declared, Deployment};
+use crate::records::{ALL, DEPLOYMENTS, RESULTS, from_json, message, new_ids, scenario_path};
+use crate::runs::{WHOSE_OUTPUT, now};
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{Annotation, ContractVersion, RunSummary};
 use runi_catalog::{Catalog, Dataset};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 use tonic::Status;
 
+const HISTORY: &str = "history/";
+/// How long the runs of a scenario are kept after its removal.
+const KEPT_TIME: Duration = Duration::from_secs(90 * 24 * 3600);
 /// How many runs of a scenario are kept, and how many contracts of a dataset.
 const KEPT_RUNS: usize = 1000;
 const KEPT_CONTRACTS: usize = 100;
@@ -19,13 +24,6 @@ const KEPT_CONTRACTS: usize = 100;
 const MAX_ANNOTATIONS: usize = 50;
 const MAX_NAME: usize = 64;
 const MAX_TEXT: usize = 2000;
-
-/// Newest first.
-#[derive(Clone, PartialEq, Message)]
-struct Contracts {
-    #[prost(message, repeated, tag = "1")]
-    versions: Vec<ContractVersion>,
-}
 
 /// Sorted by name.
 #[derive(Clone, PartialEq, Message)]
@@ -35,11 +33,11 @@ struct Annotations {
 }
 
 fn history_prefix(scenario_path: &str) -> String {
-    format!("history/{scenario_path}/")
+    format!("{HISTORY}{scenario_path}/")
 }
 
-fn contracts_key(dataset: &str) -> String {
-    format!("contracts/{dataset}")
+fn contracts_prefix(dataset: &str) -> String {
+    format!("contracts/{dataset}/")
 }
 
 fn annotations_key(dataset: &str) -> String {
@@ -54,8 +52,8 @@ pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunS
     for old in barn.list_back(&prefix, "", KEPT_RUNS + 10)?.into_iter().skip(KEPT_RUNS - 1) {
         transaction = transaction.remove(old.key);
     }
-    // A cancelled run says nothing about the data.
-    if run.state() != State::Cancelled {
+    // A run that was cancelled, or that another one has replaced, says nothing about the data.
+    if matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT) {
         transaction = transaction.put(format!("{RESULTS}{path}"), run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
@@ -63,7 +61,7 @@ pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunS
 
 /// The runs of the scenarios of a dataset, newest first. `before` is the id of a run, or empty.
 pub(crate) fn runs(barn: &Barn, catalog: &Catalog, dataset: &Dataset, before: &str, limit: usize) -> Result<Vec<RunSummary>, BarnError> {
-    let mut newest = std::collections::BTreeMap::new();
+    let mut newest = BTreeMap::new();
     for scenario in dataset.scenarios() {
         let prefix = history_prefix(&scenario_path(&catalog.workspace, &catalog.environment, &dataset.herd, scenario));
         let before = if before.is_empty() { String::new() } else { format!("{prefix}{before}") };
@@ -94,11 +92,12 @@ pub(crate) fn remember_contracts(
             applied: now(),
             by: by.to_owned(),
         };
-        let mut versions = contracts(barn, &dataset.id)?;
-        if versions.first().is_none_or(|last| (&last.contract, &last.version, &last.hash) != (&new.contract, &new.version, &new.hash)) {
-            versions.insert(0, new);
-            versions.truncate(KEPT_CONTRACTS);
-            transaction = transaction.put(contracts_key(&dataset.id), Contracts { versions }.encode_to_vec());
+        let prefix = contracts_prefix(&dataset.id);
+        let last = barn.list_back(&prefix, "", 1)?.first().map(message::<ContractVersion>).transpose()?;
+        if last.is_none_or(|last| (&last.contract, &last.version, &last.hash) != (&new.contract, &new.version, &new.hash)) {
+            let oldest = barn.list_back(&prefix, "", ALL)?.into_iter().skip(KEPT_CONTRACTS - 1);
+            transaction = oldest.fold(transaction, |transaction, old| transaction.remove(old.key));
+            transaction = transaction.put(format!("{prefix}{}", new_ids(barn, &prefix)?.next().unwrap_or_default()), new.encode_to_vec());
         }
     }
     Ok(transaction)
@@ -106,7 +105,29 @@ pub(crate) fn remember_contracts(
 
 /// The contracts of a dataset, newest first.
 pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersion>, BarnError> {
-    Ok(barn.get(&contracts_key(dataset))?.map(|entry| message::<Contracts>(&entry)).transpose()?.unwrap_or_default().versions)
+    barn.list_back(&contracts_prefix(dataset), "", KEPT_CONTRACTS)?.iter().map(message).collect()
+}
+
+/// The keys of the runs of scenarios that are not deployed any more, and have not run for long.
+pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
+    let mut deployed = BTreeSet::new();
+    for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+        let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
+        deployed.extend(scenarios.iter().map(|(name, scenario)| scenario_path(&workspace, &environment, &scenario.herd, name)));
+    }
+    let (mut unused, mut before) = (Vec::new(), String::new());
+    // Only the newest run of each scenario is read.
+    while let Some(newest) = barn.list_back(HISTORY, &before, 1)?.pop() {
+        let run: RunSummary = message(&newest)?;
+        let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
+        before = history_prefix(&path);
+        if !deployed.contains(&path) && run.time.and_then(|time| SystemTime::try_from(time).ok()).is_none_or(|time| time + KEPT_TIME < now)
+        {
+            unused.extend(barn.list(&before, "", ALL)?.0.into_iter().map(|entry| entry.key));
+            unused.push(format!("{RESULTS}{path}"));
+        }
+    }
+    Ok(unused)
 }
 
 /// The annotations of a dataset, and their revision.

@@ -7,7 +7,7 @@
 //! | `artifacts/DIGEST` | where the archive of an artifact is |
 //! | `audit/NUMBER` | who has changed what |
 //! | `blobs/HASH/PART` | a part of an archive |
-//! | `contracts/DATASET` | the contracts that a dataset has had |
+//! | `contracts/DATASET/ID` | a contract that a dataset has had |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
 //! | `fleets/HASH` | what the agents have offered in some rounds |
@@ -26,7 +26,7 @@
 //! | `queue/RUN` | nothing; there for each run that has not ended |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
 //! | `requests/KEY` | the runs that a request has started; has a lease |
-//! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that was not cancelled |
+//! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that says something about the data |
 //! | `rounds/ID` | the input of the scheduler for some decisions |
 //! | `runs/RUN` | a run |
 //! | `secrets/HERD/NAME` | an encrypted secret |

@@ -19,6 +19,9 @@ use std::time::SystemTime;
 /// How often a run is given to another agent before it fails.
 pub(crate) const MAX_ATTEMPTS: u32 = 5;
 
+/// The reason of a run has this if it did not start because of a run before it.
+pub(crate) const WHOSE_OUTPUT: &str = "whose output it reads";
+
 pub(crate) fn now() -> Option<Timestamp> {
     Some(SystemTime::now().into())
 }

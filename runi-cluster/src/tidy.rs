@@ -41,6 +41,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     }
     // No round goes on meanwhile, because the same task does both.
     unused.extend(decisions::unused(barn, &rounds)?);
+    unused.extend(crate::metadata::unused(barn, now)?);
     let mut releases: BTreeMap<String, usize> = BTreeMap::new();
     let mut used: BTreeSet<String> = BTreeSet::new();
     // The newest ones come first.

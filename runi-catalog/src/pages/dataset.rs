@@ -48,7 +48,7 @@ pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, heal
         p.verdict.(status.names().0) {
             (health(status)) " " (sentence(&reason))
             @if status == Health::Input { "No scenario of this workspace writes it." }
-            @if let Some(last) = &outcome.last { br; a href=(Name::Run(&last.id).file()) { "See the last run" } }
+            @if let Some(last) = outcome.shown_run() { br; a href=(Name::Run(&last.id).file()) { "See the last run" } }
         }
         @if let Some(doc) = dataset.contract().map(|contract| &contract.doc).filter(|doc| !doc.is_empty()) { p.doc { (sentence(doc)) } }
         (about(site, row))
@@ -58,7 +58,7 @@ pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, heal
                 [text(&annotation.name), text(&annotation.text), text(&annotation.changed_by), timestamp(annotation.changed)]
             })))
         }
-        @if let Some(last) = outcome.last.as_ref().filter(|last| !last.checks.is_empty() || !last.broken_rules.is_empty()) {
+        @if let Some(last) = outcome.shown_run().filter(|last| !last.checks.is_empty() || !last.broken_rules.is_empty()) {
             h2 { "Quality of the last run" }
             (checks(&last.checks))
             (broken_rules(&last.broken_rules))

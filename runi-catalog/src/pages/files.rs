@@ -6,7 +6,9 @@ use crate::health::{Health, Outcome};
 use crate::summary::summarize;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, RunSummary};
-use runi_model::record::{RunRecord, RunStatus};
+use runi_model::glob::trim_path;
+use runi_model::ir::POSTGRES;
+use runi_model::record::{FileRecord, RunRecord, RunStatus};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -41,6 +43,16 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     }
 }
 
+/// Whether a run had the sink of a dataset, with the place that it has now.
+fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
+    let Some(writer) = dataset.writer.as_ref().filter(|writer| !writer.is_quarantine) else { return true };
+    // A run knows its interval and its partitions, and names a table in its own way.
+    let start = trim_path(dataset.place.split("${").next().unwrap_or_default());
+    let is_there = |file: &FileRecord| dataset.format == POSTGRES || trim_path(&file.path).starts_with(start);
+    record.lineage.iter().any(|lineage| lineage.sink == writer.sink)
+        && record.outputs.iter().filter(|file| file.name == writer.sink).all(is_there)
+}
+
 /// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest first.
 ///
 /// # Errors
@@ -54,6 +66,10 @@ pub fn write_all<E>(
     let site = Site { viewer: None, now, shows: &|_| true };
     let herds: BTreeMap<&String, &String> =
         catalog.datasets.iter().flat_map(|dataset| dataset.scenarios().map(move |scenario| (scenario, &dataset.herd))).collect();
+    let mut outputs: BTreeMap<&String, Vec<&Dataset>> = BTreeMap::new();
+    for dataset in &catalog.datasets {
+        dataset.writer.iter().for_each(|writer| outputs.entry(&writer.scenario).or_default().push(dataset));
+    }
     let mut runs: BTreeMap<&str, Vec<RunSummary>> = BTreeMap::new();
     let mut outcomes: BTreeMap<&str, Outcome> = BTreeMap::new();
     for record in records.iter().rev().filter(|record| record.environment == catalog.environment) {
@@ -61,14 +77,15 @@ pub fn write_all<E>(
         let file = Name::Run(&record.run_id).file();
         let Some(herd) = herds.get(&record.slug).filter(|_| Name::parse(&file).is_some()) else { continue };
         let (known, outcome) = (runs.entry(&record.slug).or_default(), outcomes.entry(&record.slug).or_default());
-        if record.status == RunStatus::Succeeded && outcome.published.is_none() {
+        let is_current = outputs.get(&record.slug).into_iter().flatten().all(|dataset| is_for(record, dataset));
+        if is_current && record.status == RunStatus::Succeeded && outcome.published.is_none() {
             outcome.published = record.finished_at.parse::<prost_types::Timestamp>().ok().and_then(|time| time.try_into().ok());
         }
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
             let run = described(record, catalog, herd);
             write(&file, &super::run(&site, &run, Some(catalog)))?;
             let summary = summarize(&run);
-            if outcome.last.is_none() && run.state() != State::Cancelled {
+            if is_current && outcome.last.is_none() && run.state() != State::Cancelled {
                 outcome.last = Some(summary.clone());
             }
             known.push(summary);

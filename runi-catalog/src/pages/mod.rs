@@ -50,18 +50,16 @@ impl<'a> Name<'a> {
     #[must_use]
     pub fn parse(file: &'a str) -> Option<Self> {
         let stem = if file.is_empty() { "index" } else { file.strip_suffix(".html")? };
-        if !stem.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
-            return None;
-        }
+        let is_id = |id: &str| id.len() >= 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         Some(match stem.split_once('-').unwrap_or((stem, "")) {
             ("index", "") => Self::Datasets,
             ("runs", "") => Self::Runs,
             ("quarantine", "") => Self::Quarantine,
             ("herds", "") => Self::Herds,
             ("machines", "") => Self::Machines,
-            ("dataset", id) => Self::Dataset(id),
-            ("columns", id) => Self::Columns(id),
-            ("run", id) => Self::Run(id),
+            ("dataset", id) if is_id(id) => Self::Dataset(id),
+            ("columns", id) if is_id(id) => Self::Columns(id),
+            ("run", id) if is_id(id) => Self::Run(id),
             _ => return None,
         })
     }

@@ -3,7 +3,7 @@
 use super::parts::{count, facts, sentence, state, table, text, timestamp, with_query};
 use super::{Name, Row, Site};
 use crate::catalog::Catalog;
-use crate::summary::{self, sum};
+use crate::summary::{self, sum, without_credentials};
 use maud::{Markup, html};
 use runi_api::v1::run::State;
 use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
@@ -72,7 +72,7 @@ pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>) -> String {
     };
     let of_record = |fact: &dyn Fn(&RunRecord) -> String| text(record.as_ref().map(fact).unwrap_or_default());
     let content = html! {
-        p.verdict.(class) { (state(run.state())) " " (sentence(&run.reason)) }
+        p.verdict.(class) { (state(run.state())) " " (sentence(&without_credentials(&run.reason))) }
         (facts([
             ("Interval", of_record(&|record| record.interval.clone().unwrap_or_default())),
             ("Started", timestamp(run.started)),
@@ -86,7 +86,7 @@ pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>) -> String {
         @if let Some(record) = &record { (recorded(site, run, record, catalog)) }
         @if !run.events.is_empty() {
             h2 { "Events" }
-            (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&event.message)])))
+            (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&without_credentials(&event.message))])))
         }
     };
     site.page(Name::Runs, &format!("Run of {}", run.scenario), &content)
@@ -148,7 +148,7 @@ fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Ma
 pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
     let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&Row<'_>>)> = BTreeMap::new();
     for row in rows {
-        if let Some(last) = row.outcome.last.as_ref().filter(|last| last.rows_quarantined > 0) {
+        if let Some(last) = row.outcome.shown_run().filter(|last| last.rows_quarantined > 0) {
             let (_, places) = by_run.entry(&last.id).or_insert((last, Vec::new()));
             places.extend(row.dataset.writer.iter().filter(|writer| writer.is_quarantine).map(|_| row));
         }
@@ -167,7 +167,7 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
                 a href=(Name::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
                 " has read " (plural(run.rows_read, "row")) ", and quarantined " (number(run.rows_quarantined)) ". "
                 @for row in places { "They are in " a href=(Name::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
-                @if places.is_empty() { (sentence("They were only counted, because the scenario has no sink with `on=invalid`.")) }
+                @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
         }

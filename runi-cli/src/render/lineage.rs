@@ -30,7 +30,8 @@ pub(crate) fn impact(hits: &[Hit]) -> String {
                 format!("writes {contract}{output}{}", influence.map_or("", influence_suffix))
             }
             (None, Some(_)) => "computes a value with it".to_owned(),
-            (None, None) => "selects or checks rows with it".to_owned(),
+            (None, None) if hit.sink.is_some() => "writes rows that may depend on it".to_owned(),
+            (None, None) => "names it, such as in a condition".to_owned(),
         };
         vec![hit.scenario.clone(), hit.stage.clone(), effect, format!("{}:{}", hit.path, hit.line)]
     };

@@ -50,6 +50,7 @@ fn impact_follows_a_column_through_partitions_directories_and_new_names() {
     assert_eq!(impact("note").0, "clean.note");
     let (written, hits) = impact("Order.is_paid");
     assert!(written == "clean.is_paid" && hits.iter().any(|hit| hit["stage"] == "Add" && hit["influence"] == Value::Null), "{hits:?}");
+    assert!(hits.iter().any(|hit| hit["scenario"] == "top" && hit["sink"].is_string()), "{hits:?}");
     space.runi(&["lineage", "--impact", "amount"]).exits(0).stdout_has(&["writes Sum.total (aggregated)", "features/all.dsl:12"]);
     space.runi(&["lineage", "--impact", "best"]).exits(0).stderr_has(&["no scenario of this workspace uses `best`"]);
     space.runi(&["lineage", "--impact", "Order.amont"]).exits(2).stderr_has(&["did you mean `Order.amount`?"]);
@@ -61,7 +62,7 @@ fn the_site_has_lineage_and_runs_and_replaces_only_its_own_pages() {
     let build = || space.runi(&["docs", "build", "--out", "site"]);
     space.write("site/index.html", "mine");
     build().exits(2).stderr_has(&["of another site"]);
-    std::fs::rename(space.path("site/index.html"), space.path("site/about.html")).unwrap();
+    std::fs::rename(space.path("site/index.html"), space.path("site/run-book.html")).unwrap();
     build().exits(0);
     assert!(space.text("site/index.html").contains("<b>3</b> No run yet"));
 
@@ -84,5 +85,6 @@ fn the_site_has_lineage_and_runs_and_replaces_only_its_own_pages() {
 
     space.replace("features/all.dsl", "out/top.csv", "out/best.csv");
     build().exits(0);
-    assert!(pages("out/top.csv").is_empty() && space.text("site/about.html") == "mine");
+    assert!(pages("out/top.csv").is_empty() && space.text("site/run-book.html") == "mine");
+    assert!(space.text("site/index.html").contains("<b>1</b> No run yet"));
 }

@@ -110,11 +110,11 @@ impl View {
         })
     }
 
-    /// The outcomes of all scenarios, without the runs that the caller may not see.
+    /// The outcomes of all scenarios, as the caller may see them.
     fn outcomes(&self) -> Result<BTreeMap<String, Outcome>, Status> {
         let mut outcomes = outcomes(&self.service.0.barn).map_err(status)?;
         for outcome in outcomes.values_mut() {
-            outcome.last.take_if(|last| !self.runs.contains(&last.herd));
+            outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| !self.runs.contains(&last.herd));
         }
         Ok(outcomes)
     }

@@ -12,6 +12,7 @@
 //! hits contain the package's name.
 
 mod change;
+mod column;
 pub(crate) mod data_path;
 mod flow;
 mod shared_data;
@@ -23,10 +24,9 @@ use super::text::base_name;
 use data_path::DataPath;
 use flow::{Flow, Lineage, flow};
 use runi_model::glob::parents;
-use runi_model::ir::{ContractBinding, Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
+use runi_model::ir::{Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
 use runi_model::sql::{Influence, SqlEngine};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// The plans of another workspace of the repository.
 #[derive(Debug, Clone, PartialEq)]
@@ -144,29 +144,6 @@ impl<'a> ImpactIndex<'a> {
     pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
         let own = self.by_contract.get(contract).into_iter().flatten().copied();
         self.source_hits(contract, own.chain(self.external_readers(contract)).collect(), columns)
-    }
-
-    /// The places that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
-    /// `None` stands for all. Returns `None` if none of them has the column.
-    #[must_use]
-    pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<Hit>> {
-        let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
-            of.is_none_or(|of| of == name || contract.as_ref().is_some_and(|binding| binding.contract.name == of))
-        };
-        let (mut sources, mut exists) = (Vec::new(), false);
-        for (at, plan) in self.own_plans() {
-            for (index, node) in plan.pipeline.nodes.iter().enumerate() {
-                let is_source = matches!(&node.kind, NodeKind::Source(source) if is_named(&node.name, &source.contract));
-                sources.extend((is_source && node.schema.names().any(|name| name == column)).then_some((at, index)));
-            }
-            for sink in plan.pipeline.sinks.iter().filter(|sink| is_named(&sink.name, &sink.contract)) {
-                if sink.columns.iter().any(|written| written.name == column) {
-                    exists = true;
-                    sources.extend(self.readers(plan, sink));
-                }
-            }
-        }
-        (exists || !sources.is_empty()).then(|| self.source_hits(of.unwrap_or_default(), sources, &[column.to_owned()]))
     }
 
     /// The places that use columns of the contract which these sources read.

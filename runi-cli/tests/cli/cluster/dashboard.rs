@@ -108,6 +108,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         let page = cluster.page("cat", name).1;
         assert!(!page.contains("does not hold") && !page.contains("href=\"run-"), "{name}: {page}");
     }
+    assert!(cluster.page("cat", "").1.contains("<b>1</b> Failed"));
     for name in [dataset, columns, run] {
         assert_eq!(cluster.page("ada", &name).0, 404, "{name}");
     }
@@ -131,6 +132,8 @@ fn other_sites_and_other_users_get_no_page() {
     assert_eq!([sign_in(&[], &form).0, sign_in(&[("origin", "https://example.com")], &form).0], [403, 403]);
     let (status, cookie, _) = sign_in(&[("origin", &origin)], "token=wrong");
     assert_eq!((status, cookie.as_str()), (401, ""));
+    assert_eq!(sign_in(&[("origin", &origin)], &form).0, 403);
+    let form = format!("token={}", cluster.text(root, &["auth", "token"]).trim());
     let cookie = sign_in(&[("origin", &origin)], &form).1;
     assert!(cookie.contains("; Secure; HttpOnly"), "{cookie}");
     let cookie = ("cookie", cookie.split(';').next().unwrap());
