@@ -6,6 +6,7 @@ use crate::{leftovers, run};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::{self as api, Attempt, AttendRequest, Certificate, RenewRequest, Resources, order};
+use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,6 +28,8 @@ pub struct Options {
     /// It gets only runs of herds that tolerate all of these.
     pub taints: Vec<String>,
     pub capacity: Resources,
+    /// Creates what checks the SQL of scenarios.
+    pub engine: fn() -> Arc<dyn SqlEngine>,
 }
 
 /// How an agent reaches the servers of its cluster.

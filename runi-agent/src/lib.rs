@@ -4,6 +4,7 @@
 //! agent      offers the machine to the cluster, and does what it orders
 //! run        runs one scenario, and reports how it ended
 //! steps      the slices of steps with `@resources`
+//! build      builds and tests a commit for the member on this machine
 //! end        why a run has ended
 //! places     which files of the machine a scenario can use
 //! relay      the way from a slice to the hosts that its herd lists
@@ -14,6 +15,7 @@
 //! ```
 
 mod agent;
+mod build;
 mod end;
 mod leftovers;
 mod limits;

@@ -5,9 +5,9 @@ use crate::end::End;
 use crate::places::Places;
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
 use crate::steps::Steps;
-use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, ReportEndRequest, Resources, Run, Start};
+use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start};
 use runi_model::ir::Pipeline;
-use runi_sbom::{Artifact, Reference};
+use runi_sbom::{Artifact, Compiled, Reference};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -137,11 +137,19 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Pipeline, Str
             Err(error) => return Err(format!("cannot fetch the artifact: {}", error.message())),
         }
     };
-    let (path, run) = (archive.to_owned(), run.clone());
+    let (path, run, engine) = (archive.to_owned(), run.clone(), agent.options.engine);
     let find = move || -> Result<Pipeline, String> {
         std::fs::write(&path, fetched.archive).map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
         let artifact = Artifact::open(&Reference::newest(path)).map_err(|error| error.to_string())?;
-        let plan = artifact.plan(&run.environment).map_err(|error| error.to_string())?;
+        let variables: Vec<_> = run.overrides.iter().filter_map(Override::variable).collect();
+        // With other values, the scenario may use other files.
+        let plan = match variables.is_empty() {
+            true => artifact.plan(&run.environment).map_err(|error| error.to_string())?,
+            false => {
+                let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
+                Some(compiled.map_err(|error| format!("with the values of `runi config list`: {error}"))?.pipelines)
+            }
+        };
         let plan = plan.ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
         plan.into_iter().find(|pipeline| pipeline.slug == run.scenario).ok_or_else(|| "the artifact does not have the scenario".to_owned())
     };
@@ -175,7 +183,7 @@ fn shown(path: &Path, target: &str) -> Mount {
 /// Paths inside of the slice.
 const ARCHIVE: &str = "/run/artifact.tar";
 const POLICY: &str = "/run/policy.toml";
-const STATE: &str = "/state";
+pub(crate) const STATE: &str = "/state";
 /// The token with which the run logs in to clouds.
 const TOKEN: &str = "/run/token";
 
@@ -198,7 +206,9 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
     // Only the scenario itself needs its files and secrets, not the whole workspace.
     let arguments =
         ["run", &run.scenario, "--keep-going", "--wait", "--artifact", &artifact, "--policy", POLICY, "--env", &run.environment];
-    let arguments = arguments.into_iter().chain(["--memory", &memory, "--format", "json"]).map(str::to_owned).collect();
+    let arguments = arguments.into_iter().chain(["--memory", &memory, "--format", "json"]).map(str::to_owned);
+    let variables = run.overrides.iter().filter_map(Override::variable).map(|(name, value)| format!("--var={name}={value}"));
+    let arguments = arguments.chain(variables).collect();
     Slice {
         root: places.root,
         mounts,

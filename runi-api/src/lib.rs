@@ -3,6 +3,7 @@
 mod client;
 mod invitation;
 pub mod json;
+mod overrides;
 
 pub use client::{Client, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel};
 pub use invitation::{Invitation, Location, audience};

@@ -12,7 +12,7 @@ use crate::vault;
 use bytes::Bytes;
 use runi_api::v1 as api;
 use runi_lang::workspace::manifest::{self, KeyOwner, Policy, Purpose, TrustedKey};
-use runi_sbom::{Artifact, Reference, Signer, SigningKey, Statement, Trust, check_plans, verify};
+use runi_sbom::{Artifact, Reference, Signer, SigningKey, Statement, Trust, Verification, check_plans, verify};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,11 +34,17 @@ pub(crate) struct StoredArtifact {
     pub blob: String,
     parts: usize,
     pub uploaded: SystemTime,
-    by: String,
+    pub by: String,
+    /// The commit that it names. Empty if it has none.
+    #[serde(default)]
+    pub commit: String,
+    /// What the verification has found, by the name of the check.
+    #[serde(default)]
+    pub checks: BTreeMap<String, String>,
 }
 
 /// Writes an archive to a temporary directory, and opens it if it is verified.
-fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir), Status> {
+fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verification), Status> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("artifact.tar");
     std::fs::write(&path, archive)?;
@@ -50,7 +56,7 @@ fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir), Status> {
         let reasons: Vec<String> = verification.failed().map(|check| format!("{}: {}", check.name, check.detail)).collect();
         return Err(Status::permission_denied(format!("the artifact is not verified: {}", reasons.join("; "))));
     }
-    Ok((artifact, directory))
+    Ok((artifact, directory, verification))
 }
 
 fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> Trust {
@@ -74,10 +80,12 @@ impl Cluster {
         Ok(format!("[keys.{OWN_KEY}]\npublic = \"{public}\"\n\n[policy]\nrequire = []\nallow_uncommitted = true\n"))
     }
 
-    /// Stores the archive of an artifact if its signatures fulfil the policy.
-    pub(crate) async fn store_artifact(&self, archive: Bytes, by: &str) -> Result<api::Artifact, Status> {
-        let settings = manifest::read(manifest::FILE, &self.policy_text().map_err(status)?).manifest;
-        let (artifact, directory) = blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
+    /// Stores the archive of an artifact if its signatures fulfil the policy. `builder` is the public key of the slice that has built it for a
+    /// branch.
+    pub(crate) async fn store_artifact(&self, archive: Bytes, by: &str, builder: Option<String>) -> Result<api::Artifact, Status> {
+        let mut settings = manifest::read(manifest::FILE, &self.policy_text().map_err(status)?).manifest;
+        settings.keys.extend(builder.map(|public| ("a build of the cluster".to_owned(), TrustedKey::new(KeyOwner::Key { public }))));
+        let (artifact, directory, verification) = blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
         let described = api::Artifact {
             digest: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
@@ -85,9 +93,12 @@ impl Cluster {
         };
         let key = format!("{ARTIFACTS}{}", described.digest);
         // Whoever makes a second plan uploads the same artifact again. Its plans were checked the first time.
-        if json::<StoredArtifact>(&self.barn, &key).map_err(status)?.is_some() {
+        if self.stored_artifact(&described.digest).map_err(status)?.is_some() {
             return Ok(described);
         }
+        let changed = if artifact.has_uncommitted_files() { " with uncommitted files" } else { "" };
+        let commit = artifact.revision().map(|revision| format!("{revision:.64}{changed}")).unwrap_or_default();
+        let checks = verification.checks.into_iter().map(|check| (check.name.to_owned(), format!("{:.500}", check.detail))).collect();
         let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
         let accept = move || {
             let _directory = directory;
@@ -106,7 +117,8 @@ impl Cluster {
             self.barn.commit(Transaction::default().put(format!("{BLOBS}{blob}/{parts:06}"), part)).await.map_err(status)?;
             parts += 1;
         }
-        let stored = encode(&StoredArtifact { blob, parts, uploaded: SystemTime::now(), by: by.to_owned() }).map_err(status)?;
+        let stored =
+            encode(&StoredArtifact { blob, parts, uploaded: SystemTime::now(), by: by.to_owned(), commit, checks }).map_err(status)?;
         let action = format!("uploaded {} of `{}`", described.digest, described.workspace);
         let transaction = record(Transaction::default().put(key, stored), by, action).map_err(status)?;
         self.barn.commit(transaction).await.map_err(status)?;
@@ -121,9 +133,13 @@ impl Cluster {
         Ok(stored.iter().filter(is_recent).map(|stored| stored.parts).sum())
     }
 
+    pub(crate) fn stored_artifact(&self, digest: &str) -> Result<Option<StoredArtifact>, BarnError> {
+        Ok(json(&self.barn, &format!("{ARTIFACTS}{digest}"))?.map(|(stored, _)| stored))
+    }
+
     /// The archive of an artifact.
     pub(crate) fn archive(&self, digest: &str) -> Result<Option<Bytes>, BarnError> {
-        let Some((stored, _)) = json::<StoredArtifact>(&self.barn, &format!("{ARTIFACTS}{digest}"))? else { return Ok(None) };
+        let Some(stored) = self.stored_artifact(digest)? else { return Ok(None) };
         let mut archive = Vec::with_capacity(stored.parts * PART);
         for part in 0..stored.parts {
             let Some(entry) = self.barn.get(&format!("{BLOBS}{}/{part:06}", stored.blob))? else { return Ok(None) };
@@ -138,6 +154,7 @@ impl Cluster {
         let archive = archive.ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
         let owner = KeyOwner::Key { public: self.own_key()?.public().to_base64() };
         let policy = Policy { require: BTreeSet::new(), allow_uncommitted: true, ..Policy::default() };
-        blocking(move || open(&archive, &trust(BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]), policy))).await
+        let keys = BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]);
+        blocking(move || open(&archive, &trust(keys, policy)).map(|(artifact, directory, _)| (artifact, directory))).await
     }
 }

@@ -6,6 +6,7 @@ use crate::cluster::{Cluster, encode, status};
 use runi_api::v1::{AuditRecord, AuditReport};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant, SystemTime};
 use tonic::Status;
@@ -103,8 +104,13 @@ impl Cluster {
         Status::permission_denied(reason)
     }
 
-    /// The newest records, of a herd or of all, and whether the whole log is intact.
-    pub(crate) fn audit_report(&self, herd: Option<&str>, limit: usize) -> Result<AuditReport, BarnError> {
+    /// The newest records, of a herd or of all and perhaps of a period, and whether the whole log is intact.
+    pub(crate) fn audit_report(
+        &self,
+        herd: Option<&str>,
+        limit: usize,
+        period: Option<&Range<SystemTime>>,
+    ) -> Result<AuditReport, BarnError> {
         let (total, newest) = self.barn.audited()?;
         let (mut last, mut records, mut damaged, mut number, mut after) = ([0; 32], VecDeque::new(), 0, 0, String::new());
         loop {
@@ -118,9 +124,11 @@ impl Cluster {
                 }
                 last = *hash;
                 // Nobody knows in advance where the newest records of a herd are.
-                if herd.is_some() || total.saturating_sub(number) < limit as u64 {
+                if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64 {
                     let stored: Stored = serde_json::from_slice(text).map_err(std::io::Error::other)?;
-                    records.extend(stored.read_by(herd));
+                    if period.is_none_or(|period| period.contains(&stored.time)) {
+                        records.extend(stored.read_by(herd));
+                    }
                     if records.len() > limit {
                         records.pop_front();
                     }

@@ -5,8 +5,9 @@ use crate::audit::{only, record_for};
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::decisions::Round;
-use crate::deployment::{Deployment, set_limits};
+use crate::deployment::Deployment;
 use crate::machines::KnownMachine;
+use crate::overrides;
 use crate::records::{self, MACHINES, deployment_key, latest_key, put_run};
 use crate::runs::{WHOSE_OUTPUT, change, decided_in, lose, note};
 use crate::scheduler::{Load, Request, Wait, outcome, prioritized, rank, runs_on};
@@ -159,8 +160,8 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             explanations.extend(explained(run, revision, reason));
             continue;
         }
-        // The quotas may have changed since the run was created.
-        set_limits(&mut run, deployed, herd);
+        // The quotas and the overrides may have changed since the run was created.
+        overrides::prepare(&cluster.barn, &mut run, deployed, herd)?;
         let request = Request::of(&run);
         match load.place(&request, &nodes) {
             Err(Wait::ForMachines(_)) if is_new => {}
@@ -261,6 +262,9 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
     // Before the values leave the cluster, it is stored who gets them.
     for reference in secrets.keys() {
         note(&mut run, format!("`{agent}` gets `{reference}`"));
+    }
+    for one in run.overrides.clone() {
+        note(&mut run, format!("gets {one}, which `{}` has set", one.by));
     }
     change(&mut run, State::Running, runs_on(&agent));
     decided_in(&mut run, &round);

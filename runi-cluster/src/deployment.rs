@@ -15,6 +15,7 @@ use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Deployment {
@@ -55,10 +56,33 @@ pub(crate) struct Deployed {
     step_resources: BTreeMap<String, Needed>,
 }
 
+/// An artifact that was applied.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Release {
+    pub artifact: String,
+    pub time: SystemTime,
+    pub by: String,
+    /// By herd.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub approved_by: BTreeMap<String, Vec<String>>,
+}
+
+impl Deployed {
+    /// What the slices of its steps need, and then that of the run.
+    pub(crate) fn slices(&self) -> Vec<Needed> {
+        self.step_resources.values().copied().chain([self.resources.unwrap_or_default()]).collect()
+    }
+}
+
 impl Declared {
     /// Reads what an artifact declares for an environment. The artifact must be verified. `None` if it does not have the environment.
     pub(crate) fn of(artifact: &Artifact, environment: &str) -> Result<Option<Self>, ArtifactError> {
         let Some(pipelines) = artifact.plan(environment)? else { return Ok(None) };
+        Self::with(artifact, environment, &pipelines)
+    }
+
+    /// The same with other pipelines than those of its plan.
+    pub(crate) fn with(artifact: &Artifact, environment: &str, pipelines: &[Pipeline]) -> Result<Option<Self>, ArtifactError> {
         let files = artifact.files()?;
         let text = |path: &str| files.get(path).map(|bytes| String::from_utf8_lossy(bytes)).unwrap_or_default();
         let manifest = manifest::read(manifest::FILE, &text(manifest::FILE)).manifest;
@@ -160,7 +184,7 @@ impl Deployment {
             revision,
             actions,
             unchanged: u32::try_from(self.scenarios.len() - affected.len()).unwrap_or(u32::MAX),
-            keep_drift: false,
+            ..Plan::default()
         }
     }
 }
@@ -168,7 +192,7 @@ impl Deployment {
 /// Decides what a run of a scenario may use, and which parts of this are for its steps.
 pub(crate) fn set_limits(run: &mut Run, deployed: &Deployed, herd: Option<&Herd>) {
     let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
-    let slices: Vec<Needed> = deployed.step_resources.values().copied().chain([deployed.resources.unwrap_or_default()]).collect();
+    let slices = deployed.slices();
     // The compiler has checked the quotas, but another environment may have lowered them since.
     let equal = |quota: Option<u64>| vec![quota.unwrap_or(u64::MAX) / slices.len() as u64; slices.len()];
     let cpu = Needed::divide_cpu(&slices, quotas.cpu_milli).unwrap_or_else(|| equal(quotas.cpu_milli));

@@ -27,6 +27,10 @@
 //! artifacts   what the cluster can run
 //! secrets     the secrets of herds
 //! deployment  what the cluster runs, and plans to change it
+//! approvals   changes that wait for other people
+//! overrides   other values for variables and limits, for some time
+//! gitops      follows branches
+//! evidence    what the cluster has recorded, for auditors
 //! catalog     what the scenarios of a herd write
 //! metadata    the history of a dataset: runs, contracts and annotations
 //! drift       where the cluster is not as it was declared
@@ -43,6 +47,7 @@ mod access;
 mod accounts;
 mod agents;
 mod api;
+mod approvals;
 mod artifacts;
 mod audit;
 mod backup;
@@ -54,8 +59,10 @@ mod dashboard;
 mod decisions;
 mod deployment;
 mod drift;
+mod evidence;
 mod format;
 mod founder;
+mod gitops;
 mod identity;
 mod leave;
 mod limits;
@@ -63,6 +70,7 @@ mod logins;
 mod machines;
 mod metadata;
 mod oidc;
+mod overrides;
 mod records;
 mod removal;
 mod rest;
@@ -79,6 +87,7 @@ mod vault;
 pub use backup::restore;
 pub use barn::BarnError;
 pub use format::NewerFormat;
+pub use gitops::Build;
 pub use identity::Identity;
 pub use leave::{is_leaving, leave, occupy};
 pub use machines::{remember_members, store_certificate};
@@ -251,6 +260,11 @@ impl Server {
         }
         tokio::spawn(controller::control(cluster.clone()));
         Ok(Self { cluster, machine, address, bound, is_new })
+    }
+
+    /// Follows the branches of `runi gitops add` whenever this member leads. It empties `directory`, and uses it for downloads.
+    pub fn follow_branches(&self, directory: PathBuf, build: Build) {
+        tokio::spawn(gitops::follow(self.cluster.clone(), directory, build));
     }
 
     /// Where other machines reach it.

@@ -21,10 +21,13 @@
 //! | `invitations/HASH` | which machines can join with a secret; has a lease |
 //! | `machines/NAME` | a machine |
 //! | `next-member` | the id of the next member |
+//! | `overrides/WORKSPACE/ENVIRONMENT` | other values for variables and limits |
 //! | `policy` | which signatures count, as in `Runi.toml` |
+//! | `proposals/ID` | a change that waits for approvals; has a lease |
 //! | `providers/ISSUER` | an identity provider that is trusted |
 //! | `queue/RUN` | nothing; there for each run that has not ended |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
+//! | `repositories/WORKSPACE/ENVIRONMENT` | a branch that the cluster follows, and how far it is |
 //! | `requests/KEY` | the runs that a request has started; has a lease |
 //! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that says something about the data |
 //! | `rounds/ID` | the input of the scheduler for some decisions |
@@ -58,6 +61,8 @@ pub(crate) const ARTIFACTS: &str = "artifacts/";
 pub(crate) const BLOBS: &str = "blobs/";
 pub(crate) const INVITATIONS: &str = "invitations/";
 pub(crate) const RELEASES: &str = "releases/";
+pub(crate) const PROPOSALS: &str = "proposals/";
+pub(crate) const REPOSITORIES: &str = "repositories/";
 pub(crate) const REQUESTS: &str = "requests/";
 pub(crate) const TOKENS: &str = "tokens/";
 pub(crate) const ISSUER: &str = "issuer";
@@ -87,6 +92,14 @@ pub(crate) fn herd_key(name: &str) -> String {
 
 pub(crate) fn release_prefix(workspace: &str, environment: &str) -> String {
     format!("{RELEASES}{}/{}/", slug(workspace), slug(environment))
+}
+
+pub(crate) fn overrides_key(workspace: &str, environment: &str) -> String {
+    format!("overrides/{}/{}", slug(workspace), slug(environment))
+}
+
+pub(crate) fn repository_key(workspace: &str, environment: &str) -> String {
+    format!("{REPOSITORIES}{}/{}", slug(workspace), slug(environment))
 }
 
 pub(crate) fn unproven_prefix(workspace: &str, environment: &str) -> String {

@@ -73,6 +73,12 @@ impl Cluster {
         entries.iter().filter_map(secret).collect()
     }
 
+    pub(crate) fn secret_value(&self, herd: &str, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, BarnError> {
+        let Some((stored, _)) = json::<StoredSecret>(&self.barn, &secret_key(herd, name))? else { return Ok(None) };
+        let sealed = STANDARD.decode(&stored.sealed).map_err(io::Error::other)?;
+        Ok(Some(self.vault.open_sealed(Label { herd, name, version: stored.version }, &sealed)?))
+    }
+
     /// The values of the secrets that a run needs, or why it cannot have them. `references` says which ones are created if they are missing.
     pub(crate) async fn secrets_of(
         &self,
@@ -85,17 +91,15 @@ impl Cluster {
             if herd != run.herd {
                 return Ok(Err(format!("`{reference}` belongs to another herd than the scenario, which is in `{}`", run.herd)));
             }
-            let mut stored: Option<(StoredSecret, u64)> = json(&self.barn, &secret_key(herd, name))?;
-            if stored.is_none() && *is_created {
+            let mut value = self.secret_value(herd, name)?;
+            if value.is_none() && *is_created {
                 // If somebody else has created it at the same time, theirs counts.
                 let _ = self.generate_secret(herd, name, GENERATED).await;
-                stored = json(&self.barn, &secret_key(herd, name))?;
+                value = self.secret_value(herd, name)?;
             }
-            let Some((stored, _)) = stored else {
+            let Some(value) = value else {
                 return Ok(Err(format!("the secret `{reference}` is missing; `runi secret set {herd}/{name}` stores it")));
             };
-            let sealed = STANDARD.decode(&stored.sealed).map_err(io::Error::other)?;
-            let value = self.vault.open_sealed(Label { herd, name, version: stored.version }, &sealed)?;
             values.insert(reference.clone(), Bytes::copy_from_slice(&value));
         }
         Ok(Ok(values))

@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 /// How many runs are kept, with what they have printed.
-const KEPT_RUNS: usize = 10_000;
+pub(crate) const KEPT_RUNS: usize = 10_000;
 /// How many releases of a workspace are kept in an environment.
-const KEPT_RELEASES: usize = 100;
+pub(crate) const KEPT_RELEASES: usize = 100;
 /// How long requests can be repeated, and how long an artifact may wait until it is applied.
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How many keys are removed at once.

@@ -65,7 +65,7 @@ pub use keys::{PublicKey, SigningKey};
 pub use layout::Layout;
 pub use oci::{Descriptor, Digest};
 pub use outputs::{SignedOutput, sign_outputs, verify_output};
-pub use plans::check_plans;
+pub use plans::{Compiled, check_plans};
 pub use reference::{Place, Reference, Which};
 pub use statement::{Changes, Provenance, Statement, TestResults};
 pub use transfer::Part;

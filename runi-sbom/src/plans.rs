@@ -1,7 +1,7 @@
 //! The compiled scenarios of an environment, as one layer. They are compressed, because they repeat schemas and contracts.
 
 use crate::{Artifact, ArtifactError, ArtifactTree, ContentsError};
-use runi_lang::workspace::{FileTree, Workspace};
+use runi_lang::workspace::{FileTree, Report, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -84,6 +84,36 @@ pub fn check_plans(artifact: &Artifact, make_engine: &dyn Fn() -> Arc<dyn SqlEng
         }
     }
     Ok(())
+}
+
+/// The workspace of an artifact in one environment, compiled without its data.
+#[derive(Debug)]
+pub struct Compiled {
+    pub workspace: Workspace,
+    pub report: Report,
+    pub pipelines: Vec<Pipeline>,
+}
+
+impl Compiled {
+    /// `variables` replace values of the environment, as `--var` does.
+    ///
+    /// # Errors
+    /// When the workspace has no such variable, when it has errors with these values, or when the artifact cannot be read.
+    pub fn of(
+        artifact: &Artifact,
+        environment: &str,
+        variables: Vec<(String, String)>,
+        make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+    ) -> Result<Self, ContentsError> {
+        let tree = Arc::new(ArtifactTree::without_data(artifact.files()?));
+        let mut workspace = Workspace::with_tree(tree, Some(environment))?.with_variables(variables)?;
+        let report = workspace.check(make_engine)?;
+        let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
+        if !runnable.is_ready() {
+            return Err(ContentsError::Problems { environment: environment.to_owned(), errors: runnable.errors, sources: report.sources });
+        }
+        Ok(Self { workspace, report, pipelines: runnable.pipelines })
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,9 @@ inputs:
   environment:
     description: The environment in Runi.toml.
     default: dev
+  cluster:
+    description: The text for `runi login`, to show the plan of this cluster too. Needs `id-token` write permission.
+    default: ""
   version:
     description: The version of runi to install, a tag of its repository. Ignored when runi is already on the PATH.
     default: v0.1.0
@@ -86,6 +89,7 @@ runs:
         ASKED: ${{ inputs.base }}
         EVENT: ${{ github.event.pull_request.base.sha || github.event.before }}
         ENVIRONMENT: ${{ inputs.environment }}
+        CLUSTER: ${{ inputs.cluster }}
         BLOB_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.event.pull_request.head.sha || github.sha }}/
       run: |
         if [ -n "$ROOT" ]; then
@@ -100,8 +104,16 @@ runs:
         elif [ -n "${EVENT//0/}" ] && git cat-file -e "$EVENT^{commit}" 2> /dev/null; then
           against=(--base "$EVENT")
         fi
+        plan=()
+        # A pull request from a fork has no identity, and nobody is there to confirm a login. It still gets the rest.
+        if [ -n "$CLUSTER" ] && ! { [ -n "${ACTIONS_ID_TOKEN_REQUEST_URL:-}" ] && runi login -- "$CLUSTER"; }; then
+          echo "::warning title=Runi::cannot log in at the cluster, so there is no plan; the job needs the permission 'id-token: write'"
+        fi
+        if [ -n "$CLUSTER${RUNI_CLUSTER:-}" ]; then
+          plan=(--plan)
+        fi
         code=0
-        runi --env "$ENVIRONMENT" ci "${against[@]}" --out "$report" --blob-url "$BLOB_URL" || code=$?
+        runi --env "$ENVIRONMENT" ci "${against[@]}" "${plan[@]}" --out "$report" --blob-url "$BLOB_URL" || code=$?
         echo "exit-code=$code" >> "$GITHUB_OUTPUT"
         # Without a workspace there is no report to upload.
         if [ -f "$report/comment.md" ]; then

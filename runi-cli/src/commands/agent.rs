@@ -130,6 +130,7 @@ impl MachineArgs {
             labels: self.labels.iter().cloned().collect::<BTreeMap<_, _>>(),
             taints: self.taints.clone(),
             capacity: capacity(),
+            engine: crate::workspace::engine,
         };
         let known = Known { identity: Mutex::new(identity), directory: directory.to_owned() };
         let agent = Agent::new(options, Box::new(known), members).map_err(CommandError::io("write", directory))?;

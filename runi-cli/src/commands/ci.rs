@@ -1,6 +1,7 @@
 //! `runi ci`: check, test and diff in one command, with a report for the pull request.
 
 use crate::cli::{DiagnosticFormat, Global};
+use crate::cluster::Cluster;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::files;
@@ -9,6 +10,7 @@ use crate::render::diff::to_text as diff_to_text;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use runi_api::v1::Plan;
 use runi_diff::render::{Markdown, github, json, markdown, sarif};
 use runi_diff::{Diff, Request};
 use runi_lang::workspace::Report;
@@ -34,6 +36,9 @@ pub(crate) struct CiArgs {
     /// Base URL of files in the new version, for links in the comment
     #[arg(long, value_name = "URL")]
     pub blob_url: Option<String>,
+    /// Also show what `runi apply` would change in the cluster
+    #[arg(long)]
+    pub plan: bool,
 }
 
 pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -52,13 +57,17 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
 
     // On GitHub, paths are relative to the repository.
     let prefix = comparison::prefix(&root);
-    let summary = ci::summary(&report, &tests, diff.as_ref());
+    let mut summary = ci::summary(&report, &tests, diff.as_ref());
+    let plan = args.plan.then(|| plan(&report, &tests, global, shell));
+    summary.extend(plan.iter().map(|plan| format!("\n{}", ci::plan_summary(plan))));
+    let plan = plan.and_then(Result::ok);
     let name = workspace.manifest().name.clone();
     let options = Markdown { workspace: name, prefix, blob_url: args.blob_url.clone(), failures: ci::failures(&report, &tests) };
     let comment = match &diff {
         Ok(diff) => ci::comment(&markdown(diff, &options), &summary),
         Err(_) => ci::comment(&format!("{}\n### Runi: ❌ the comparison failed\n", options.anchor()), &summary),
     };
+    let comment = comment + &plan.as_ref().map(ci::plan_section).unwrap_or_default();
     let prefix = &options.prefix;
 
     let out = report_directory(&root, &args.out)?;
@@ -84,6 +93,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         }
     } else {
         print_results(&report, &tests, diff.as_ref().ok(), shell);
+        plan.iter().for_each(|plan| super::plan::print(plan, shell));
     }
     let diff = diff?;
     let failed = report.has_errors() || tests.iter().any(|test| !test.is_ok()) || diff.is_denied();
@@ -92,6 +102,17 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         Exit::Ok if failed => Exit::Problems,
         exit => exit,
     })
+}
+
+/// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this is never an error.
+fn plan(report: &Report, tests: &[TestResult], global: &Global, shell: &Shell) -> Result<Plan, String> {
+    let has_problems = || "the workspace has errors, or a test fails".to_owned();
+    if report.has_errors() || tests.iter().any(|test| !test.is_ok()) {
+        return Err(has_problems());
+    }
+    // What has drifted is no part of the change.
+    let made = Cluster::connect().and_then(|cluster| super::plan::make(&cluster, true, global, shell));
+    made.map_err(|error| error.message)?.map_err(|_| has_problems())
 }
 
 /// Prints the annotations of GitHub.

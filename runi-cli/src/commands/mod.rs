@@ -4,6 +4,7 @@ mod add;
 mod agent;
 mod annotate;
 mod apply;
+mod approve;
 mod audit;
 mod auth;
 mod build;
@@ -15,14 +16,17 @@ mod ci;
 mod cluster;
 mod compile;
 mod completions;
+mod config;
 mod contract;
 mod dashboard;
 mod decrypt;
 mod diff;
 mod docs;
+mod evidence;
 mod explain;
 mod fix;
 mod fmt;
+mod gitops;
 mod init;
 mod inspect;
 mod keys;
@@ -139,6 +143,16 @@ pub(crate) enum Command {
     Apply(apply::ApplyArgs),
     /// Make the cluster run an earlier version of the workspace again
     Rollback(rollback::RollbackArgs),
+    /// Let the cluster follow a branch
+    #[command(subcommand)]
+    Gitops(gitops::GitopsCommand),
+    /// List and approve the changes that wait for approvals
+    Approve(approve::ApproveArgs),
+    /// Override variables and limits in the cluster until a date
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Export access, approvals, changes and test results for an auditor
+    Evidence(evidence::EvidenceArgs),
     /// List the scenarios of the cluster
     Ps(ps::PsArgs),
     /// List the datasets that the scenarios of the cluster write
@@ -215,6 +229,10 @@ impl Command {
             Self::Plan(args) => plan::exec(args, global, shell),
             Self::Apply(args) => apply::exec(args, global, shell),
             Self::Rollback(args) => rollback::exec(args, global, shell),
+            Self::Gitops(command) => command.exec(global, shell),
+            Self::Approve(args) => approve::exec(args, shell),
+            Self::Config(command) => command.exec(global, shell),
+            Self::Evidence(args) => evidence::exec(args, shell),
             Self::Ps(args) => ps::exec(args, global, shell),
             Self::Annotate(args) => annotate::exec(args, global, shell),
             Self::Dashboard(args) => dashboard::exec(args, shell),

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Signs: + new, ~ changed, - removed, > runs again, ! has drifted: no run of this version has succeeded.\n\nExamples:\n  runi plan\n  runi plan --env prod --out release.plan\n  runi apply release.plan"
+    after_help = "Signs: + new, ~ changed, - removed, > runs again, ! has drifted: no run of this version has succeeded, * an override, ? needs approvals.\n\nExamples:\n  runi plan\n  runi plan --env prod --out release.plan\n  runi apply release.plan"
 )]
 pub(crate) struct PlanArgs {
     /// File for the plan, so that `runi apply FILE` does exactly this

@@ -39,7 +39,7 @@ pub(crate) struct RevokeArgs {
     pub id: String,
 }
 
-fn seconds(text: &str) -> Result<u32, &'static str> {
+pub(super) fn seconds(text: &str) -> Result<u32, &'static str> {
     let seconds = u32::try_from(text.parse::<Duration>()?.ms / 1000).unwrap_or(u32::MAX);
     if seconds == 0 { Err("write at least `1s`") } else { Ok(seconds) }
 }

@@ -7,12 +7,13 @@ use crate::login::Login;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_agent::{DataDirectory, allow_many_files};
-use runi_cluster::{BarnError, Server, occupy};
+use runi_agent::{Agent, DataDirectory, allow_many_files};
+use runi_cluster::{BarnError, Build, Server, occupy};
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
@@ -85,6 +86,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
         shell.status(Tone::Good, "Ready", &format!("`{}` at https://{}", server.name(), server.address()));
         shell.status(Tone::Note, "State", &directory.display().to_string());
         let agent = machine.start(server.identity(), &server.members(), &directory, data, shell)?;
+        server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
         if server.is_founder() {
             shell.status(Tone::Note, "Next", "`runi apply` in a workspace, in another terminal");
         }
@@ -99,6 +101,14 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
         }
         server.stop().await;
         Ok(Exit::Ok)
+    })
+}
+
+/// The agent of this machine isolates the builds of its member.
+fn builder(agent: Arc<Agent>) -> Build {
+    Box::new(move |directory, arguments| {
+        let agent = Arc::clone(&agent);
+        Box::pin(async move { agent.build(&directory, arguments).await })
     })
 }
 

@@ -4,6 +4,7 @@ use crate::error::CommandError;
 use crate::render::diagnostic::path_and_line;
 use crate::render::text::plural;
 use crate::workspace;
+use runi_api::v1::Plan;
 use runi_diff::Diff;
 use runi_diff::render::{DecisionCounts, Failure};
 use runi_lang::workspace::Report;
@@ -13,6 +14,8 @@ use std::fmt::Write as _;
 
 /// How many lines about a failed test the comment has.
 const FIRST_DIFFERENCES: usize = 3;
+/// How many lines of a plan it has. With the longest diff, GitHub still accepts it.
+const PLAN_LINES: usize = 30;
 
 /// One line each for check, test and diff.
 pub(crate) fn summary(report: &Report, tests: &[TestResult], diff: Result<&Diff, &CommandError>) -> String {
@@ -81,6 +84,34 @@ pub(crate) fn comment(diff_comment: &str, summary: &str) -> String {
     let (anchor, body) = diff_comment.split_once('\n').unwrap_or((diff_comment, ""));
     let (heading, rest) = body.split_once('\n').unwrap_or((body, ""));
     format!("{anchor}\n{heading}\n\n{lines}{rest}")
+}
+
+/// One line about the plan of the cluster, or why there is none.
+pub(crate) fn plan_summary(plan: &Result<Plan, String>) -> String {
+    match plan {
+        Ok(plan) => format!("plan: {} in {}, {} unchanged", plural(plan.actions.len() as u64, "action"), plan.environment, plan.unchanged),
+        Err(reason) => format!("plan: none, because {:.500}", reason.replace(char::is_control, " ")),
+    }
+}
+
+/// The plan for the end of the comment. People without a role can read it there, so it has no values of overrides.
+pub(crate) fn plan_section(plan: &Plan) -> String {
+    let mut plan = plan.clone();
+    plan.overrides.iter_mut().for_each(|one| "…".clone_into(&mut one.value));
+    let text = super::cluster::plan(&plan);
+    let lines: Vec<&str> = text.lines().collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    // Each line begins with a sign, so no name can end the block of code.
+    let mut out = "\n#### The plan of the cluster\n\n```text\n".to_owned();
+    for line in lines.iter().take(PLAN_LINES) {
+        let _ = writeln!(out, "{:.120}", console::strip_ansi_codes(line));
+    }
+    if lines.len() > PLAN_LINES {
+        let _ = writeln!(out, "… and {} more, which `runi plan` shows", lines.len() - PLAN_LINES);
+    }
+    out + "```\n"
 }
 
 /// A GitHub annotation for each failed test; `prefix` is the workspace's directory in its repository.

@@ -1,10 +1,10 @@
 //! Runs and scenarios of a cluster as text.
 
-use super::text::table;
+use super::text::{plural, table};
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{Dataset, DatasetDetails, Plan, Run, RunSummary, Scenario};
+use runi_api::v1::{Dataset, DatasetDetails, Demand, Plan, Run, RunSummary, Scenario};
 use std::time::{Duration, SystemTime};
 
 /// Such as `running`.
@@ -80,7 +80,7 @@ pub(crate) fn runs(runs: &[Run]) -> String {
     table(&["run", "scenario", "state", "agent", "age", "why"], &[], &rows)
 }
 
-/// The actions of a plan, one in each line.
+/// The actions of a plan, the overrides and the approvals that it needs, one in each line.
 pub(crate) fn plan(plan: &Plan) -> String {
     let line = |action: &runi_api::v1::Action| {
         let (color, sign, note) = match action.kind() {
@@ -95,7 +95,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
             scenario => format!("\x1b[{color}m{sign}\x1b[0m {scenario}  ({note}, herd `{}`)\n", action.herd),
         }
     };
-    plan.actions.iter().map(line).collect()
+    let overrides = plan.overrides.iter().map(|one| format!("\x1b[34m*\x1b[0m {one}  (set by `{}`)\n", one.by));
+    let demand =
+        |demand: &Demand| format!("\x1b[33m?\x1b[0m herd `{}` demands {}\n", demand.herd, plural(demand.required.into(), "approval"));
+    plan.actions.iter().map(line).chain(overrides).chain(plan.demands.iter().map(demand)).collect()
 }
 
 /// A time in seconds.

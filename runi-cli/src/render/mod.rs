@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod diagnostic;
 pub(crate) mod diff;
 pub(crate) mod dot;
+pub(crate) mod evidence;
 pub(crate) mod generate;
 pub(crate) mod graph;
 pub(crate) mod html;

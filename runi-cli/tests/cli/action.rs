@@ -121,6 +121,7 @@ impl Job {
             .envs([("GITHUB_ACTIONS", "true"), ("GIT_CONFIG_GLOBAL", "/dev/null"), ("GIT_CONFIG_SYSTEM", "/dev/null")])
             .env("GITHUB_OUTPUT", self.space.path("output"))
             .env("GITHUB_STEP_SUMMARY", self.space.path("summary"))
+            .env("XDG_STATE_HOME", self.space.path("home"))
             .env("RUNNER_TEMP", self.space.path("temp"))
             .envs(interpolate_all(&step["env"], &self.context))
             .output()
@@ -214,6 +215,15 @@ fn a_pull_request_is_compared_with_its_base() {
     assert!(job.log.contains("::error file=contracts/row.contract"), "{}", job.log);
     assert!(job.report("comment.md").contains(&format!("https://example.com/o/r/blob/{}/features/copy.dsl", server.work)));
     assert_eq!(job.uploads.iter().map(|(_, category)| category.as_str()).collect::<Vec<_>>(), ["runi-check/.", "runi-diff/."]);
+}
+
+#[test]
+fn a_job_that_cannot_log_in_still_has_its_report() {
+    let server = server();
+    let job = run(checkout(&server, "refs/pull/1/merge", "--depth=1"), &[("cluster", "runi-login-x"), ("base", &server.main)], &[]);
+    job.exits(1);
+    job.assert_report();
+    assert!(job.log.contains("cannot log in at the cluster") && job.report("comment.md").contains("- plan: none, because"), "{}", job.log);
 }
 
 #[test]

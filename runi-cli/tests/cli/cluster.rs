@@ -1,5 +1,6 @@
 //! A cluster: `runi up`, and everything that people do with it.
 
+mod approvals;
 mod audit;
 mod caller;
 mod catalog;
@@ -12,15 +13,18 @@ mod drift;
 mod ends;
 #[cfg(target_os = "linux")]
 mod gate;
+mod gitops;
 mod leaving;
 #[cfg(target_os = "linux")]
 mod linearizable;
 mod members;
 #[cfg(target_os = "linux")]
 mod outages;
+mod overrides;
 mod placement;
 #[cfg(target_os = "linux")]
 mod processes;
+mod remote;
 mod roles;
 mod runs;
 #[cfg(target_os = "linux")]

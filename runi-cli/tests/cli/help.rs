@@ -42,6 +42,10 @@ const OF_CLUSTERS: &[&str] = &[
     "login",
     "annotate",
     "dashboard",
+    "gitops",
+    "approve",
+    "config",
+    "evidence",
 ];
 
 pub fn needs_cluster(example: &str) -> bool {

@@ -57,7 +57,7 @@ fn check_provider(provider: &api::Provider) -> Result<(), String> {
 
 impl ClusterService {
     /// Returns the caller if it is an administrator. `action` is what it wants to do.
-    async fn administrator<T>(&self, request: &Request<T>, action: &str) -> Result<Caller, Status> {
+    pub(super) async fn administrator<T>(&self, request: &Request<T>, action: &str) -> Result<Caller, Status> {
         let caller = caller(request)?;
         if caller.is_admin {
             return Ok(caller);
@@ -146,7 +146,7 @@ impl ClusterService {
                 return Err(self.0.refuse(&caller.name, "read the audit log", reason).await);
             }
         }
-        Ok(Response::new(self.0.audit_report(herd, if last == 0 { RECORDS } else { last } as usize).map_err(status)?))
+        Ok(Response::new(self.0.audit_report(herd, if last == 0 { RECORDS } else { last } as usize, None).map_err(status)?))
     }
 
     pub(super) async fn copy_state(&self, request: Request<api::BackupRequest>) -> Answer<Parts> {

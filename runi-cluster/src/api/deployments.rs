@@ -1,25 +1,25 @@
 //! Plans, and what the cluster runs.
 
+use super::approvals::change;
 use super::people::ClusterService;
 use super::runs::Repeatable;
 use super::{Answer, caller};
 use crate::access::Caller;
+use crate::approvals::{Consent, record_approved};
 use crate::artifacts::blocking;
-use crate::audit::record_for;
 use crate::barn::{BarnError, Entry, Transaction};
 use crate::catalog;
 use crate::cluster::{encode, status};
-use crate::deployment::{Declared, Deployment};
+use crate::deployment::{Declared, Deployment, Release};
 use crate::drift::{self, retired, undeclared_herds};
 use crate::metadata;
-use crate::records::{self, deployment_key, from_json, herd_key, json, latest_key, release_prefix};
+use crate::records::{self, deployment_key, from_json, herd_key, json, latest_key, overrides_key, release_prefix};
 use crate::roles::StoredHerd;
 use crate::runs::new_runs;
 use runi_api::v1::action::Kind;
 use runi_api::v1::{self as api, Action, Run};
 use runi_lang::workspace::Permission;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 use tonic::{Request, Response, Status};
@@ -43,18 +43,31 @@ pub(super) fn or_default(environment: String) -> String {
     if environment.is_empty() { DEFAULT_ENVIRONMENT.to_owned() } else { environment }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Release {
-    artifact: String,
-    time: SystemTime,
-    by: String,
+/// Why a plan is refused that was right a moment ago.
+pub(crate) const STALE: &str = "the cluster has changed since this plan was made; make a new one";
+
+/// Where a plan comes from, if not from the caller alone.
+#[derive(Default)]
+pub(crate) struct Origin {
+    /// What is stored together with the plan.
+    pub transaction: Transaction,
+    /// Who must not approve it.
+    pub authors: Vec<String>,
+    /// For the end of the record in the audit log.
+    pub phrase: String,
+}
+
+pub(crate) enum Applied {
+    Started(Vec<Run>),
+    /// Says which approvals are missing.
+    Waiting(String),
 }
 
 impl ClusterService {
     pub(super) async fn store_artifact(&self, request: Request<api::UploadArtifactRequest>) -> Answer<api::Artifact> {
         let caller = caller(&request)?;
         self.require_any(&caller, "upload artifacts").await?;
-        let artifact = self.0.store_artifact(request.into_inner().archive, &caller.name).await?;
+        let artifact = self.0.store_artifact(request.into_inner().archive, &caller.name, None).await?;
         Ok(Response::new(artifact))
     }
 
@@ -116,7 +129,7 @@ impl ClusterService {
     }
 
     /// Refuses callers that cannot read any scenario of a deployment.
-    async fn require_reader(&self, caller: &Caller, deployment: &Deployment) -> Result<(), Status> {
+    pub(super) async fn require_reader(&self, caller: &Caller, deployment: &Deployment) -> Result<(), Status> {
         let mut refusal = None;
         for herd in deployment.scenarios.values().map(|deployed| &deployed.herd).collect::<BTreeSet<_>>() {
             match self.0.decide(caller, Permission::ReadRuns, herd).map_err(status)? {
@@ -154,7 +167,7 @@ impl ClusterService {
         Ok(actions)
     }
 
-    pub(super) async fn plan(&self, request: Request<api::MakePlanRequest>) -> Answer<api::Plan> {
+    pub(crate) async fn plan(&self, request: Request<api::MakePlanRequest>) -> Answer<api::Plan> {
         let caller = caller(&request)?;
         self.require_any(&caller, "make plans").await?;
         let api::MakePlanRequest { artifact, environment, keep_drift } = request.into_inner();
@@ -164,13 +177,15 @@ impl ClusterService {
             self.require_reader(&caller, &deployment).await?;
             return self.shown(plan, &caller);
         }
-        let Comparison { declared, plan, .. } = self.compare(&artifact, &environment, keep_drift).await?;
+        let Comparison { declared, known, mut plan, .. } = self.compare(&artifact, &environment, keep_drift).await?;
         self.require_reader(&caller, &declared.deployment).await?;
         // Anybody can give a workspace the name of another one, and the plan lists what this one has.
         let key = deployment_key(&declared.deployment.workspace, &environment);
         if let Some((stored, _)) = json::<Deployment>(&self.0.barn, &key).map_err(status)? {
             self.require_reader(&caller, &stored).await?;
         }
+        self.0.check_overrides(&declared.deployment, known.as_ref()).await?;
+        plan.demands = self.demanded(&plan, known.as_ref())?;
         self.shown(plan, &caller)
     }
 
@@ -183,6 +198,7 @@ impl ClusterService {
                 hidden.for_each(|action| "(hidden)".clone_into(&mut action.scenario));
             }
         }
+        plan.overrides = self.shown_overrides(&plan.workspace, &plan.environment, caller)?;
         Ok(Response::new(plan))
     }
 
@@ -194,26 +210,50 @@ impl ClusterService {
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
             return Ok(Response::new(api::ApplyResponse { runs }));
         }
-        self.require_any(&caller, "apply plans").await?;
-        let stale = || Status::failed_precondition("the cluster has changed since this plan was made; make a new one");
+        match self.apply_as(&caller, plan, key, Origin::default()).await? {
+            Applied::Started(runs) => Ok(Response::new(api::ApplyResponse { runs })),
+            Applied::Waiting(reason) => Err(Status::failed_precondition(format!("{reason}; then repeat this command"))),
+        }
+    }
+
+    /// The only way to change what the cluster runs, for people and for branches.
+    pub(crate) async fn apply_as(
+        &self,
+        caller: &Caller,
+        plan: api::Plan,
+        key: Option<Repeatable>,
+        origin: Origin,
+    ) -> Result<Applied, Status> {
+        let plan = api::Plan { overrides: Vec::new(), demands: Vec::new(), ..plan };
+        self.require_any(caller, "apply plans").await?;
+        let stale = || Status::failed_precondition(STALE);
         let Comparison { declared, known, plan: current, needs, revisions } =
             self.compare(&plan.artifact, &plan.environment, plan.keep_drift).await?;
         for (herd, permission) in &needs {
-            self.0.require(&caller, *permission, herd).await?;
+            self.0.require(caller, *permission, herd).await?;
         }
         if current != plan {
             return Err(stale());
         }
         if plan.actions.is_empty() {
-            return Ok(Response::new(api::ApplyResponse { runs: Vec::new() }));
+            return Ok(Applied::Started(Vec::new()));
         }
         let wanted = &declared.deployment;
+        let overrides = self.0.check_overrides(wanted, known.as_ref()).await?;
+        let transaction = origin.transaction.require(overrides_key(&wanted.workspace, &wanted.environment), overrides);
+        let (uploader, commit) =
+            self.0.stored_artifact(&plan.artifact).map_err(status)?.map(|stored| (stored.by, stored.commit)).ok_or_else(stale)?;
+        let (change, authors) = (change(&plan, known.as_ref(), &commit), origin.authors.into_iter().chain([uploader]));
+        let (transaction, demands) = match self.0.consent(transaction, change, &caller.name, authors).await? {
+            Consent::Given(transaction, demands) => (transaction, demands),
+            Consent::Missing(reason) => return Ok(Applied::Waiting(reason)),
+        };
         let affected: BTreeSet<String> =
             plan.actions.iter().map(|action| action.scenario.clone()).filter(|name| wanted.scenarios.contains_key(name)).collect();
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
         let runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
         let deployment = deployment_key(&wanted.workspace, &wanted.environment);
-        let mut transaction = Transaction::default().require(&deployment, plan.revision).put(&deployment, encode(wanted).map_err(status)?);
+        let mut transaction = transaction.require(&deployment, plan.revision).put(&deployment, encode(wanted).map_err(status)?);
         for (name, revision) in &revisions {
             let stored = match declared.herds.get(name) {
                 Some(herd) => StoredHerd { workspace: wanted.workspace.clone(), herd: herd.clone() },
@@ -227,18 +267,19 @@ impl ClusterService {
         for removed in plan.actions.iter().filter(|action| action.kind() == Kind::Remove && !action.scenario.is_empty()) {
             transaction = drift::forget(transaction, wanted, &removed.scenario);
         }
-        let release = Release { artifact: wanted.artifact.clone(), time: SystemTime::now(), by: caller.name.clone() };
+        let approved_by = demands.iter().map(|demand| (demand.herd.clone(), demand.approved_by.clone())).collect();
+        let release = Release { artifact: wanted.artifact.clone(), time: SystemTime::now(), by: caller.name.clone(), approved_by };
         let prefix = release_prefix(&wanted.workspace, &wanted.environment);
         let number = format!("{prefix}{}", records::new_ids(&self.0.barn, &prefix).map_err(status)?.next().unwrap_or_default());
         transaction = transaction.put(number, encode(&release).map_err(status)?);
-        let action = format!("applied {} of `{}` in `{}`", plan.artifact, plan.workspace, plan.environment);
-        let readers = needs.into_iter().map(|(herd, _)| (herd, None)).collect();
-        let transaction = record_for(readers, transaction, &caller.name, action).map_err(status)?;
+        let action = format!("applied {} of `{}` in `{}`{}", plan.artifact, plan.workspace, plan.environment, origin.phrase);
+        let readers = needs.into_iter().map(|(herd, _)| herd);
+        let transaction = record_approved(transaction, readers, &demands, &caller.name, &action).map_err(status)?;
         if self.start(transaction, &runs, key.as_ref()).await? {
-            return Ok(Response::new(api::ApplyResponse { runs }));
+            return Ok(Applied::Started(runs));
         }
         // The same request may have come twice at the same time.
-        self.earlier_runs(key.as_ref(), &caller).await?.map(|runs| Response::new(api::ApplyResponse { runs })).ok_or_else(stale)
+        self.earlier_runs(key.as_ref(), caller).await?.map(Applied::Started).ok_or_else(stale)
     }
 
     pub(super) async fn releases(&self, request: Request<api::ListReleasesRequest>) -> Answer<api::ListReleasesResponse> {
@@ -251,7 +292,7 @@ impl ClusterService {
         self.require_reader(&caller, &deployment).await?;
         let entries = self.0.barn.list_back(&release_prefix(&workspace, &environment), "", RELEASES).map_err(status)?;
         let releases = entries.iter().map(|entry| {
-            let Release { artifact, time, by } = from_json(entry)?;
+            let Release { artifact, time, by, .. } = from_json(entry)?;
             Ok(api::Release { artifact, time: Some(time.into()), by })
         });
         Ok(Response::new(api::ListReleasesResponse { releases: releases.collect::<Result<_, _>>().map_err(status)? }))

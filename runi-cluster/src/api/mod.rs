@@ -2,18 +2,23 @@
 
 mod accounts;
 mod agents;
+mod approvals;
 mod catalog;
 mod deployments;
+mod evidence;
 mod logins;
 mod machines;
+mod overrides;
 mod pages;
 mod people;
+mod repositories;
 mod runs;
 mod secrets;
 mod tokens;
 
 pub(crate) use accounts::is_name;
 pub(crate) use agents::AgentsService;
+pub(crate) use deployments::{Applied, Origin, STALE};
 pub(crate) use logins::LoginsService;
 pub(crate) use machines::MachinesService;
 pub(crate) use people::ClusterService;

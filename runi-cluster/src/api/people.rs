@@ -29,6 +29,16 @@ calls! {
     make_plan: MakePlanRequest -> api::Plan = plan;
     apply: ApplyRequest -> api::ApplyResponse = apply_plan;
     list_releases: ListReleasesRequest -> api::ListReleasesResponse = releases;
+    add_repository: AddRepositoryRequest -> api::Repository = follow;
+    list_repositories: ListRepositoriesRequest -> api::ListRepositoriesResponse = repositories;
+    sync_repository: SyncRepositoryRequest -> api::Repository = request_sync;
+    remove_repository: RemoveRepositoryRequest -> api::Repository = unfollow;
+    list_proposals: ListProposalsRequest -> api::ListProposalsResponse = proposals;
+    approve: ApproveRequest -> api::Proposal = give_approval;
+    set_override: SetOverrideRequest -> api::Override = store_override;
+    list_overrides: ListOverridesRequest -> api::Overrides = overrides;
+    remove_override: RemoveOverrideRequest -> api::Override = forget_override;
+    collect_evidence: CollectEvidenceRequest -> api::Evidence = evidence;
     list_scenarios: ListScenariosRequest -> api::ListScenariosResponse = scenarios;
     list_datasets: ListDatasetsRequest -> api::ListDatasetsResponse = datasets;
     get_dataset: GetDatasetRequest -> api::DatasetDetails = dataset;

@@ -46,7 +46,7 @@ pub(super) fn page_size(wanted: u32) -> usize {
 }
 
 /// A request that the caller may repeat. It starts runs only once.
-pub(super) struct Repeatable {
+pub(crate) struct Repeatable {
     /// Where its answer is stored.
     key: String,
     /// The hash of the request.

@@ -12,6 +12,8 @@ use toml::de::{DeTable, DeValue};
 
 /// The masks that a policy may use; the names of [`runi_model::contract::Mask`].
 const MASKS: &[&str] = &["null", "redact", "hash", "tokenise", "encrypt", "partial", "generalise"];
+/// Nobody could take back a demand for more approvals than there are people.
+const MAX_APPROVALS: u32 = 10;
 const ROLE_KEYS: &[&str] = &["members", "can", "only"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -23,6 +25,9 @@ pub struct Herd {
     pub quotas: Quotas,
     /// Members and permissions by role.
     pub roles: BTreeMap<String, Role>,
+    /// How many other people have to approve a change on a cluster.
+    #[serde(default)]
+    pub approvals: u32,
     pub isolation: Isolation,
     pub secrets: Vec<String>,
     pub masking: Masking,
@@ -107,7 +112,11 @@ pub struct Reading {
 pub fn read(path: &str, text: &str) -> Reading {
     let mut reader = Reader::new(path);
     let root = reader.parse(text);
-    reader.only(&root, "a herd", &["name", "doc", "quotas", "roles", "isolation", "secrets", "masking", "privacy", "permissions"]);
+    reader.only(
+        &root,
+        "a herd",
+        &["name", "doc", "quotas", "roles", "approvals", "isolation", "secrets", "masking", "privacy", "permissions"],
+    );
     let name = reader.string(&root, "name");
     if name.is_none() && !root.contains_key("name") && reader.problems.is_empty() {
         reader.problems.push(problems::missing_key(Place::file(path), "name", "a herd"));
@@ -115,6 +124,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     let mut herd = Herd { doc: reader.string(&root, "doc").map(toml::Spanned::into_inner).unwrap_or_default(), ..Herd::default() };
     read_quotas(&mut reader, &root, &mut herd.quotas);
     read_roles(&mut reader, &root, &mut herd.roles);
+    herd.approvals = read_approvals(&mut reader, &root);
     if let Some(table) = reader.table(&root, "isolation") {
         reader.only(table, "`[isolation]`", &["network", "nodes", "tolerates", "strict"]);
         herd.isolation.network = read_network(&mut reader, table);
@@ -211,6 +221,17 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
     }
 }
 
+fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
+    let Some(table) = reader.table(root, "approvals") else { return 0 };
+    reader.only(table, "`[approvals]`", &["required"]);
+    let Some(value) = table.get("required") else { return 0 };
+    let required = value.get_ref().as_integer().and_then(|number| number.as_str().parse().ok()).filter(|number| *number <= MAX_APPROVALS);
+    if required.is_none() {
+        reader.wrong(value, "required", &format!("a whole number from 0 to {MAX_APPROVALS}"));
+    }
+    required.unwrap_or_default()
+}
+
 /// `can` adds to `read`, and `only` names everything.
 fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Permission> {
     let (key, given) = if role.contains_key("only") { ("only", &[][..]) } else { ("can", Permission::READ) };
@@ -243,7 +264,8 @@ fn read_masking(reader: &mut Reader<'_>, root: &DeTable<'_>, masking: &mut Maski
 }
 
 /// Converts `2`, `0.5` and `500m` to thousandths of a core.
-pub(crate) fn parse_cpu(text: &str) -> Option<u64> {
+#[must_use]
+pub fn parse_cpu(text: &str) -> Option<u64> {
     if let Some(milli) = text.strip_suffix('m') {
         return milli.parse().ok();
     }
@@ -256,7 +278,8 @@ pub(crate) fn parse_cpu(text: &str) -> Option<u64> {
 }
 
 /// Converts `1024`, `10MB` and `512MiB` to bytes.
-pub(crate) fn parse_bytes(text: &str) -> Option<u64> {
+#[must_use]
+pub fn parse_bytes(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let factor: u64 = match unit.trim() {

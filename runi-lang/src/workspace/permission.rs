@@ -31,13 +31,19 @@ pub enum Permission {
     WriteSecrets,
     #[serde(rename = "write:annotations")]
     WriteAnnotations,
+    /// Also overrides.
+    #[serde(rename = "approve:plans")]
+    ApprovePlans,
 }
 
 /// The words that stand for several permissions. Each permission is in one of them.
 const GROUPS: [(&str, &[Permission]); 4] = [
     ("read", Permission::READ),
     ("run", &[Permission::StartRuns, Permission::CancelRuns]),
-    ("approve", &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ReadAudit, Permission::WriteAnnotations]),
+    (
+        "approve",
+        &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ApprovePlans, Permission::ReadAudit, Permission::WriteAnnotations],
+    ),
     ("secrets", &[Permission::WriteSecrets]),
 ];
 
@@ -72,7 +78,7 @@ impl Permission {
     /// Whether these permissions give this one. Whoever works with runs has to find them.
     #[must_use]
     pub fn follows_from(self, given: &BTreeSet<Self>) -> bool {
-        let with_runs = [Self::ReadLogs, Self::StartRuns, Self::CancelRuns, Self::ApplyScenarios, Self::ApplyHerd];
+        let with_runs = [Self::ReadLogs, Self::StartRuns, Self::CancelRuns, Self::ApplyScenarios, Self::ApplyHerd, Self::ApprovePlans];
         given.contains(&self) || (self == Self::ReadRuns && with_runs.iter().any(|other| given.contains(other)))
     }
 
@@ -98,6 +104,7 @@ impl Permission {
             Self::CancelRuns => ("cancel:runs", "cancel runs"),
             Self::ApplyScenarios => ("apply:scenarios", "apply scenarios"),
             Self::ApplyHerd => ("apply:herd", "change the settings"),
+            Self::ApprovePlans => ("approve:plans", "approve changes"),
             Self::WriteSecrets => ("write:secrets", "change secrets"),
             Self::WriteAnnotations => ("write:annotations", "annotate datasets"),
         }

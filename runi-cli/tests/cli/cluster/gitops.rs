@@ -1,0 +1,176 @@
+//! A cluster that follows a branch.
+
+use super::placement::team;
+use super::remote::{PASSWORD, serve};
+use super::{Cluster, errors};
+use crate::support::{Space, git};
+use std::io::Read;
+use std::net::TcpListener;
+use std::path::Path;
+
+const FEATURE: &str = "features/all.dsl";
+
+impl Cluster {
+    /// Runs a command of the administrator that must end with this code, and print this text.
+    #[track_caller]
+    pub(super) fn says(&self, root: &Path, arguments: &[&str], code: i32, part: &str) -> String {
+        let output = self.run(root, arguments);
+        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), errors(&output));
+        assert!(output.status.code() == Some(code) && text.contains(part), "{arguments:?}: {} {text}", output.status);
+        text
+    }
+
+    fn releases(&self, root: &Path) -> usize {
+        self.text(root, &["rollback", "--list"]).matches("sha256:").count()
+    }
+
+    /// Follows the repository of a workspace, and waits until its commit is applied.
+    fn follow(&self, space: &Space, options: &[&str]) {
+        let root = space.root();
+        self.store_secret(root, "team/git");
+        self.text(root, &[&["gitops", "add", &serve(root), "--secret", "team/git"], options].concat());
+        self.says(root, &["gitops", "sync"], 0, "Applied");
+    }
+}
+
+#[test]
+fn only_good_commits_of_a_branch_are_applied() {
+    let space = team(&[("ours", "memory=500MiB"), ("spare", "memory=500MiB")]);
+    space.replace(
+        FEATURE,
+        "out/ours.csv\", contract=Row)",
+        "out/ours.csv\", contract=Row)\n  @golden(input=\"golden/in.csv\", output=\"golden/out.csv\")",
+    );
+    ["golden/in.csv", "golden/out.csv"].iter().for_each(|path| space.write(path, "id\n7\n"));
+    let space = space.committed();
+    let (root, first) = (space.root(), git(space.root(), &["rev-parse", "HEAD"]));
+    let cluster = Cluster::start(root);
+    let sync = |code: i32, part: &str| cluster.says(root, &["gitops", "sync"], code, part);
+
+    // This server never answers, and everything below happens meanwhile.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    cluster.text(root, &["gitops", "add", &format!("http://{}/a.git", silent.local_addr().unwrap()), "--workspace", "silent"]);
+    let (mut waiting, _) = silent.accept().unwrap();
+    cluster.follow(&space, &["--every", "1h"]);
+    cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 2);
+    cluster.text(root, &["gitops", "remove", "--workspace", "silent"]);
+    // The connection ends with git.
+    let _ = waiting.read_to_end(&mut Vec::new());
+
+    space.replace(FEATURE, "out/ours.csv\", contract=Row", "out/ours.csv\", contract=Missing");
+    space.commit("an error");
+    sync(1, "features/all.dsl:");
+    git(root, &["reset", "-q", "--hard", &first]);
+    space.write("golden/out.csv", "id\n8\n");
+    space.commit("a test fails");
+    sync(1, "1 test failed");
+    #[cfg(unix)]
+    {
+        // The link leads to the rows that the test wants.
+        let outside = Space::empty();
+        outside.write("rows.csv", "id\n7\n");
+        std::fs::remove_file(space.path("golden/out.csv")).unwrap();
+        std::os::unix::fs::symlink(outside.path("rows.csv"), space.path("golden/out.csv")).unwrap();
+        space.commit("a link");
+        sync(1, "golden/out.csv");
+    }
+    assert!(cluster.text(root, &["gitops", "list"]).contains(&format!("failed  {}", &first[..12])));
+
+    git(root, &["reset", "-q", "--hard", &first]);
+    space.replace(FEATURE, "Scenario: spare", "Scenario: fresh");
+    git(root, &["commit", "-q", "-a", "--amend", "-m", "rewritten"]);
+    let head = &git(root, &["rev-parse", "HEAD"])[..12];
+    sync(1, &format!("--force {head}`"));
+    cluster.says(root, &["gitops", "sync", "--force", &first], 1, head);
+    cluster.says(root, &["gitops", "sync", "--force", head], 1, &format!("--remove {head}`: the commit removes `spare`"));
+    assert_eq!(cluster.releases(root), 1);
+    cluster.says(root, &["gitops", "sync", "--remove", head], 0, head);
+    let scenarios = cluster.text(root, &["ps"]);
+    assert!(scenarios.contains("fresh") && !scenarios.contains("spare"), "{scenarios}");
+
+    let told = [cluster.text(root, &["audit"]), cluster.text(root, &["gitops", "list", "--format", "json"])].concat();
+    assert!(told.contains(&format!("from the commit {head}")) && !told.contains(PASSWORD), "{told}");
+    cluster.text(root, &["secret", "remove", "team/git"]);
+    sync(4, "its secret was removed");
+
+    for (url, option, part) in [
+        ("ext::sh -c id", "--branch=main", "looks like"),
+        ("--upload-pack=id", "--branch=main", "looks like"),
+        (root.to_str().unwrap(), "--branch=main", "looks like"),
+        ("file:///etc", "--branch=main", "looks like"),
+        ("http://example.com/a.git", "--branch=main", "looks like"),
+        ("https://ada:hunter2@example.com/a.git", "--branch=main", "must not contain credentials"),
+        ("https://example.com\\@localhost/a.git", "--branch=main", "write the address as"),
+        ("https://example.com/a.git", "--branch=--upload-pack=id", "not the name of a branch"),
+        ("https://example.com/a.git", "--path=../other", "not a directory in the repository"),
+        ("https://example.com/a.git", "--secret=hunter2", "no secret with this name"),
+    ] {
+        assert!(!cluster.says(root, &["gitops", "add", "--workspace", "other", option, "--", url], 2, part).contains(PASSWORD));
+    }
+}
+
+#[test]
+fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
+    let space = team(&[("ours", "memory=500MiB")]);
+    // Git says that `a@example.com` writes the commits.
+    let roles =
+        "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@a\", \"@bob\"], can = [\"approve\"] }";
+    space.write("herds/team.herd", format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"));
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n");
+    space.write("contracts/row.contract", "Contract: Row\n  @version(1.0.0)\n  id  int64\n  name  string\n");
+    let space = space.committed();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply"]);
+    ["bot", "a", "bob", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    cluster.expect("bob", root, &["gitops", "add", "https://example.com/a.git"], 1, "only administrators");
+    cluster.follow(&space, &["--as", "bot", "--every", "1h"]);
+    assert!(!cluster.run_as("eve", root, &["gitops", "list"]).1.contains("team"));
+    cluster.expect("eve", root, &["gitops", "sync"], 2, "follows no branch");
+
+    space.replace("herds/team.herd", "required = 1", "required = 0");
+    space.commit("no approvals");
+    cluster.says(root, &["gitops", "sync"], 1, "`bot` has no role of the herd `team` that can `apply:herd`");
+    git(root, &["reset", "-q", "--hard", "HEAD~"]);
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n");
+    space.replace("contracts/row.contract", "  name  string\n", "");
+    space.commit("no policy, and a field less");
+    cluster.says(root, &["gitops", "sync"], 1, "a change since the version that runs is denied");
+    git(root, &["reset", "-q", "--hard", "HEAD~"]);
+
+    space.replace(FEATURE, "out/ours.csv", "out/new.csv");
+    let head = space.commit("another output");
+    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "the herd `team` has 0 of 1"));
+    cluster.expect("a", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect("bob", root, &["approve", &id], 0, &head);
+    cluster.wait_for(root, &["gitops", "list"], |text| text.contains(&format!("applied  {}", &head[..12])));
+    assert_eq!(cluster.releases(root), 2);
+}
+
+#[test]
+fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
+    let inner = team(&[("ours", "memory=500MiB")]);
+    let space = Space::empty();
+    for path in ["Runi.toml", FEATURE, "contracts/row.contract", "herds/team.herd", "data/rows.csv"] {
+        space.write(&format!("teams/one/{path}"), inner.bytes(path));
+    }
+    let (space, root) = (space.committed(), inner.root());
+    let mut cluster = Cluster::new();
+    cluster.add_three(root);
+    cluster.store_secret(root, "team/git");
+    cluster.text(root, &["gitops", "add", &serve(space.root()), "--secret", "team/git", "--path", "teams/one", "--every", "1s"]);
+    cluster.says(root, &["gitops", "sync"], 0, "Applied");
+
+    space.replace("teams/one/features/all.dsl", "out/ours.csv", "out/new.csv");
+    let head = space.commit("another output");
+    let leader = cluster.leader(root);
+    cluster.kill(&leader);
+    cluster.wait_for_leader(root, &leader);
+    cluster.wait_for(root, &["gitops", "list"], |text| text.contains(&format!("applied  {}", &head[..12])));
+    cluster.says(root, &["gitops", "sync"], 0, "Applied");
+    assert_eq!(cluster.releases(root), 2);
+
+    cluster.text(root, &["rollback"]);
+    cluster.wait_for(root, &["gitops", "list"], |text| text.contains("somebody has applied another version"));
+    assert_eq!(cluster.releases(root), 3);
+}

@@ -1,0 +1,66 @@
+//! `runi config`: other values for variables and limits.
+
+use super::Cluster;
+use super::tokens::two_herds;
+use std::time::{Duration, SystemTime};
+
+pub(super) fn in_seconds(seconds: u64) -> String {
+    prost_types::Timestamp { nanos: 0, ..(SystemTime::now() + Duration::from_secs(seconds)).into() }.to_string()
+}
+
+#[test]
+fn an_override_reaches_the_runs_until_it_ends() {
+    let space =
+        two_herds("developer = { members = [\"@dev\"], can = [\"apply:scenarios\"] }\nreader = [\"@rita\"]\n[quotas]\nmemory = \"1GiB\"");
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[vars]\nleast = 1\nplace = \"data\"\nresult = \"theirs\"\n");
+    let source = "Scenario: ours\n  @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  @resources(memory=500MiB)";
+    let step = "\n  @step(name=Large)\n    @do   keep where id >= $least";
+    space.replace("features/all.dsl", source, &(source.replace("data/", "${place}/") + step));
+    space.replace("features/all.dsl", "out/theirs.csv", "out/${result}.csv");
+    space.write("spare/rows.csv", "id\n5\n6\n");
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    ["dev", "rita", "ada"].iter().for_each(|name| cluster.add_account(root, name));
+    let until = in_seconds(3600);
+    let set = |who, name, value, code, part| cluster.expect(who, root, &["config", "set", name, value, "--until", &until], code, part);
+    let rows = || {
+        cluster.text(root, &["trigger", "ours", "--wait"]);
+        space.text("out/ours.csv")
+    };
+
+    set("dev", "least", "many", 2, "which has the type `int64`");
+    set("dev", "lest", "2", 2, "the workspace has `least`, `place`, `result`");
+    set("dev", "least", "1", 1, "changes no scenario");
+    set("dev", "ours.memory", "2GiB", 1, "more than the 1024 MiB");
+    set("dev", "ours.memory", "1", 2, "from `64MiB` on");
+    set("dev", "ours.disk", "1", 2, "`ours.cpu` or `ours.memory`");
+    set("dev", "theirs.cpu", "1", 2, "there is no scenario");
+    set("dev", "result", "mine", 1, "no role of the herd `other`");
+    set("rita", "least", "6", 1, "`apply:scenarios`");
+    cluster.says(root, &["config", "set", "least", "6", "--until", "2020-01-01"], 2, "in the future");
+
+    set("dev", "place", "spare", 0, "Set");
+    set("dev", "least", "6", 0, "Set");
+    set("dev", "ours.memory", "700MiB", 0, "Set");
+    assert_eq!(rows(), "id\n6\n");
+    cluster.says(root, &["why", "ours"], 0, "gets `least` = `6` until");
+    cluster.says(root, &["runs", "--cluster", "--format", "json"], 0, &(700 << 20).to_string());
+    cluster.says(root, &["plan"], 0, &format!("* `place` = `spare` until {until}  (set by `dev`)"));
+    cluster.says(root, &["audit"], 0, "`dev` set `least` = `6` until");
+    assert!(!cluster.run_as("ada", root, &["config", "list"]).1.contains("least"));
+
+    space.replace("features/all.dsl", "${place}/rows.csv", "data/rows.csv");
+    cluster.says(root, &["apply"], 1, "a scenario changes only while the override lasts");
+    space.replace("Runi.toml", "least = 1", "most = 1");
+    space.replace("features/all.dsl", "$least", "$most");
+    cluster.says(root, &["apply"], 1, "an override does not fit this version: there is no variable `least`");
+
+    cluster.expect("rita", root, &["config", "unset", "least"], 1, "`apply:scenarios`");
+    cluster.expect("dev", root, &["config", "unset", "least"], 0, "Ended");
+    // On a slow machine, a near end can be over before the cluster gets it.
+    let ends_in = |seconds: u64| cluster.run(root, &["config", "set", "place", "spare", "--until", &in_seconds(seconds)]).status.success();
+    assert!([2, 10, 60].into_iter().any(ends_in));
+    cluster.wait_for(root, &["config", "list"], |text| !text.contains("place"));
+    assert_eq!(rows(), "id\n1\n");
+}

@@ -1,0 +1,152 @@
+//! Overrides. Whoever sets one changes what runs, so this needs the same permission and the same approvals as a plan.
+
+use super::deployments::or_default;
+use super::people::ClusterService;
+use super::{Answer, caller};
+use crate::access::Caller;
+use crate::approvals::{Change, Consent, record_approved};
+use crate::barn::Transaction;
+use crate::cluster::status;
+use crate::deployment::Deployment;
+use crate::overrides::{active, check_limits};
+use crate::records::{deployment_key, json, overrides_key};
+use crate::tidy::DAY;
+use prost::Message;
+use prost_types::Timestamp;
+use runi_api::v1::{self as api, Override, Overrides};
+use runi_lang::workspace::Permission;
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+use tonic::{Request, Response, Status};
+
+/// What has to last longer belongs in the workspace.
+const MAX_DAYS: u32 = 366;
+/// The greatest length of each text, in bytes. The audit log must have room for all of an override.
+const MAX_TEXT: usize = 300;
+
+fn at_the_same_time() -> Status {
+    Status::aborted("the deployment or its overrides have changed at the same time; try again")
+}
+
+/// Checks what does not depend on the workspace.
+fn checked(wanted: Option<Override>, by: &str) -> Result<Override, Status> {
+    let wanted = wanted.ok_or_else(|| Status::invalid_argument("`override` is missing"))?;
+    let texts = [&wanted.name, &wanted.scenario, &wanted.value, &wanted.reason];
+    if texts.iter().any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control)) {
+        return Err(Status::invalid_argument(format!("a name, a value and a reason are each one line of at most {MAX_TEXT} bytes")));
+    }
+    let (now, seconds) = (SystemTime::now(), wanted.until.unwrap_or_default().seconds);
+    if seconds <= Timestamp::from(now).seconds || seconds > Timestamp::from(now + DAY * MAX_DAYS).seconds {
+        return Err(Status::invalid_argument(format!("an override has to end in the future, and within {MAX_DAYS} days")));
+    }
+    Ok(Override { until: Some(Timestamp { seconds, nanos: 0 }), by: by.to_owned(), ..wanted })
+}
+
+impl ClusterService {
+    /// The overrides that a caller may see.
+    pub(super) fn shown_overrides(&self, workspace: &str, environment: &str, caller: &Caller) -> Result<Vec<Override>, Status> {
+        let mut shown = Vec::new();
+        for mut one in active(&self.0.barn, workspace, environment).map_err(status)?.0 {
+            one.herds.retain(|herd| self.can(caller, Permission::ReadRuns, herd).unwrap_or(false));
+            if !one.herds.is_empty() {
+                shown.push(one);
+            }
+        }
+        Ok(shown)
+    }
+
+    /// The herds whose scenarios an override changes, if it is valid beside the others.
+    async fn herds_of(
+        &self,
+        new: &Override,
+        others: &[Override],
+        deployment: &Deployment,
+        caller: &Caller,
+    ) -> Result<BTreeSet<String>, Status> {
+        let all = [others, std::slice::from_ref(new)].concat();
+        if new.scenario.is_empty() {
+            let (before, after) = (self.0.with_variables(deployment, others).await?, self.0.with_variables(deployment, &all).await?);
+            let changed = before.scenarios.iter().filter(|(name, deployed)| after.scenarios.get(*name) != Some(*deployed));
+            return Ok(changed.map(|(_, deployed)| deployed.herd.clone()).collect());
+        }
+        let deployed = deployment.scenarios.get(&new.scenario);
+        let deployed = deployed.filter(|deployed| self.can(caller, Permission::ReadRuns, &deployed.herd).unwrap_or(false));
+        let deployed =
+            deployed.ok_or_else(|| Status::not_found(format!("there is no scenario `{}`; `runi ps` lists them", new.scenario)))?;
+        let herd = self.0.herd(&deployed.herd).map_err(status)?;
+        check_limits(deployed, &new.scenario, &all, herd.as_ref().map(|stored| &stored.herd))?;
+        Ok(BTreeSet::from([deployed.herd.clone()]))
+    }
+
+    pub(super) async fn store_override(&self, request: Request<api::SetOverrideRequest>) -> Answer<Override> {
+        let caller = caller(&request)?;
+        let api::SetOverrideRequest { workspace, environment, r#override } = request.into_inner();
+        let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
+        self.0.barn.catch_up().await.map_err(status)?;
+        let deployed = deployment_key(&workspace, &environment);
+        let missing = || Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`"));
+        let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
+        let (deployment, revision) = found.filter(|(deployment, _)| !deployment.scenarios.is_empty()).ok_or_else(missing)?;
+        self.require_reader(&caller, &deployment).await?;
+        let (mut overrides, listed) = active(&self.0.barn, &workspace, &environment).map_err(status)?;
+        let replaced = overrides.iter().position(|other| other.key() == new.key()).map(|at| overrides.remove(at));
+        let mut herds = self.herds_of(&new, &overrides, &deployment, &caller).await?;
+        if herds.is_empty() {
+            let next = "`runi config unset` brings back the value of `Runi.toml`";
+            return Err(Status::failed_precondition(format!("this value of `{}` changes no scenario; {next}", new.name)));
+        }
+        new.herds = herds.iter().cloned().collect();
+        // The herds of the earlier value lose it.
+        herds.extend(replaced.iter().flat_map(|replaced| replaced.herds.clone()));
+        for herd in &herds {
+            self.0.require(&caller, Permission::ApplyScenarios, herd).await?;
+        }
+        // The same request may come twice, and the first one has used up the approvals.
+        if replaced.as_ref() == Some(&new) {
+            return Ok(Response::new(new));
+        }
+        let Deployment { workspace, environment, .. } = deployment;
+        let (key, title) = (overrides_key(&workspace, &environment), new.to_string());
+        let reason = if new.reason.is_empty() { String::new() } else { format!(" ({})", new.reason) };
+        let action = format!("set {title} for `{workspace}` in `{environment}`{reason}");
+        let effects = herds.iter().map(|herd| (herd.clone(), format!("overrides `{}`", new.key()))).collect();
+        let change = Change { workspace, environment, revision, subject: new.key(), title, effects };
+        overrides.push(new.clone());
+        let transaction = Transaction::default().require(deployed, revision).require(&key, listed);
+        let transaction = transaction.put(key, Overrides { overrides }.encode_to_vec());
+        let (transaction, demands) = match self.0.consent(transaction, change, &caller.name, []).await? {
+            Consent::Given(transaction, demands) => (transaction, demands),
+            Consent::Missing(reason) => return Err(Status::failed_precondition(format!("{reason}; then repeat this command"))),
+        };
+        let transaction = record_approved(transaction, herds, &demands, &caller.name, &action).map_err(status)?;
+        if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(new)) } else { Err(at_the_same_time()) }
+    }
+
+    pub(super) async fn overrides(&self, request: Request<api::ListOverridesRequest>) -> Answer<Overrides> {
+        let caller = caller(&request)?;
+        let api::ListOverridesRequest { workspace, environment } = request.into_inner();
+        self.0.barn.catch_up().await.map_err(status)?;
+        Ok(Response::new(Overrides { overrides: self.shown_overrides(&workspace, &or_default(environment), &caller)? }))
+    }
+
+    /// This needs no approval, because it brings back what was approved.
+    pub(super) async fn forget_override(&self, request: Request<api::RemoveOverrideRequest>) -> Answer<Override> {
+        let caller = caller(&request)?;
+        let api::RemoveOverrideRequest { workspace, environment, name, scenario } = request.into_inner();
+        let (environment, name) = (or_default(environment), Override { name, scenario, ..Override::default() }.key());
+        self.0.barn.catch_up().await.map_err(status)?;
+        let (mut overrides, revision) = active(&self.0.barn, &workspace, &environment).map_err(status)?;
+        let is_shown = self.shown_overrides(&workspace, &environment, &caller)?.iter().any(|one| one.key() == name);
+        let at = overrides.iter().position(|one| is_shown && one.key() == name);
+        let removed =
+            overrides.remove(at.ok_or_else(|| Status::not_found(format!("`{name}` has no override; `runi config list` shows all")))?);
+        for herd in &removed.herds {
+            self.0.require(&caller, Permission::ApplyScenarios, herd).await?;
+        }
+        let key = overrides_key(&workspace, &environment);
+        let transaction = Transaction::default().require(&key, revision).put(key, Overrides { overrides }.encode_to_vec());
+        let action = format!("ended the override of `{name}` for `{workspace}` in `{environment}`");
+        let transaction = record_approved(transaction, removed.herds.clone(), &[], &caller.name, &action).map_err(status)?;
+        if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(removed)) } else { Err(at_the_same_time()) }
+    }
+}

@@ -1,0 +1,248 @@
+//! Collects what the cluster has recorded, as tables for auditors. Each table says what it does not show.
+
+use crate::approvals::VERBS;
+use crate::artifacts::blocking;
+use crate::barn::BarnError;
+use crate::cluster::{Cluster, status};
+use crate::deployment::{Deployment, Release};
+use crate::records::{ALL, DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
+use crate::roles::StoredHerd;
+use crate::tidy::{KEPT_RELEASES, KEPT_RUNS};
+use prost_types::Timestamp;
+use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow, Run};
+use runi_lang::privacy::{Exposure, FieldOutput, PrivacyReport};
+use runi_model::record::RunRecord;
+use runi_model::scalar::Date;
+use runi_sbom::Compiled;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::SystemTime;
+use tonic::Status;
+
+/// How many records of the audit log fit into an answer.
+const MAX_RECORDS: usize = 20_000;
+const ONLY_NOW: &str = "This is the state at the time of the export. The audit log has the changes during the period.";
+
+/// What somebody has asked for.
+#[derive(Clone)]
+pub(crate) struct Question {
+    pub period: Range<SystemTime>,
+    /// `None` for the whole cluster.
+    pub herd: Option<String>,
+    pub personal_data: bool,
+}
+
+impl Question {
+    fn covers(&self, herd: &str) -> bool {
+        self.herd.as_ref().is_none_or(|wanted| wanted == herd)
+    }
+}
+
+fn exhibit(topic: &str, title: &str, columns: &[&str], gap: &str) -> Exhibit {
+    let columns = columns.iter().map(|column| (*column).to_owned()).collect();
+    Exhibit { topic: topic.to_owned(), title: title.to_owned(), columns, rows: Vec::new(), gaps: vec![gap.to_owned()] }
+}
+
+/// A name must not look like another row.
+fn add(exhibit: &mut Exhibit, cells: &[&str]) {
+    exhibit.rows.push(ExhibitRow { cells: cells.iter().map(|cell| cell.replace(char::is_control, " ")).collect() });
+}
+
+fn time(time: impl Into<Timestamp>) -> String {
+    Timestamp { nanos: 0, ..time.into() }.to_string()
+}
+
+fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+impl Cluster {
+    pub(crate) async fn evidence(&self, question: Question, by: &str) -> Result<Evidence, Status> {
+        let entries = self.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0;
+        let mut deployments = entries.iter().map(from_json::<Deployment>).collect::<Result<Vec<_>, _>>().map_err(status)?;
+        deployments.retain(|deployment| question.herd.is_none() || deployment.scenarios.values().any(|one| question.covers(&one.herd)));
+        let personal = if question.personal_data { Some(self.personal_data(&question, &deployments).await?) } else { None };
+        let (cluster, collected_by) = (self.clone(), by.to_owned());
+        // The whole audit log is verified, which takes long.
+        let collect = move || -> Result<Evidence, BarnError> {
+            let report = cluster.audit_report(question.herd.as_deref(), MAX_RECORDS, Some(&question.period))?;
+            let mut exhibits = Vec::from(cluster.access(&question)?);
+            exhibits.extend(cluster.releases(&question, &deployments)?);
+            exhibits.push(cluster.quality(&question)?);
+            exhibits.extend(personal);
+            exhibits.extend(audit(&report.records));
+            Ok(Evidence { exhibits, collected: crate::runs::now(), collected_by, audit_hash: report.last_hash, damaged: report.damaged })
+        };
+        blocking(move || collect().map_err(status)).await
+    }
+
+    fn access(&self, question: &Question) -> Result<[Exhibit; 3], BarnError> {
+        let mut accounts = exhibit("accounts", "Accounts", &["account", "groups", "administrator", "provider", "blocked"], ONLY_NOW);
+        accounts.gaps.push("People of an identity provider appear after their first login, with the groups of their last one.".to_owned());
+        if question.herd.is_some() {
+            accounts.gaps = vec!["Accounts belong to the whole cluster, so only an export without `--herd` has them.".to_owned()];
+        } else {
+            let word = |flag: bool| if flag { "yes" } else { "no" };
+            for account in self.accounts()? {
+                add(
+                    &mut accounts,
+                    &[&account.name, &joined(&account.groups), word(account.admin), &account.provider, word(account.blocked)],
+                );
+            }
+        }
+        let mut roles = exhibit("roles", "Roles", &["herd", "role", "members", "permissions"], ONLY_NOW);
+        roles.gaps.push("Administrators have all permissions without a role.".to_owned());
+        let mut rules = exhibit("rules", "Approvals that herds demand", &["herd", "workspace", "approvals"], ONLY_NOW);
+        for entry in self.barn.list(HERDS, "", ALL)?.0 {
+            let StoredHerd { workspace, herd } = from_json(&entry)?;
+            if question.covers(&herd.name) {
+                add(&mut rules, &[&herd.name, &workspace, &herd.approvals.to_string()]);
+                herd.roles.iter().for_each(|(name, role)| add(&mut roles, &[&herd.name, name, &joined(&role.members), &joined(&role.can)]));
+            }
+        }
+        Ok([accounts, roles, rules])
+    }
+
+    fn releases(&self, question: &Question, deployments: &[Deployment]) -> Result<[Exhibit; 2], BarnError> {
+        let columns = ["time", "workspace", "environment", "artifact", "commit", "applied by", "approved by"];
+        let mut releases =
+            exhibit("releases", "Releases", &columns, "Runi does not see reviews in the repository, or runs outside of the cluster.");
+        let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
+        let mut tests = exhibit("tests", "Tests of released artifacts", &["artifact", "tests", "signature", "provenance"], gap);
+        if question.herd.is_some() {
+            releases.gaps.push("These are all releases of the workspaces in which the herd has scenarios now.".to_owned());
+        }
+        let mut artifacts = BTreeMap::new();
+        for Deployment { workspace, environment, .. } in deployments {
+            let entries = self.barn.list(&release_prefix(workspace, environment), "", ALL)?.0;
+            let kept = entries.iter().map(from_json::<Release>).collect::<Result<Vec<_>, _>>()?;
+            if let Some(first) = kept.first().filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start) {
+                let since = time(first.time);
+                releases.gaps.push(format!("Releases of `{workspace}` in `{environment}` before {since} are only in the audit log."));
+            }
+            for release in kept.iter().filter(|release| question.period.contains(&release.time)) {
+                let stored = self.stored_artifact(&release.artifact)?;
+                let commit = stored.as_ref().map(|stored| stored.commit.clone()).unwrap_or_default();
+                let approvers = release.approved_by.iter().filter(|(herd, _)| question.covers(herd));
+                let approvers = joined(approvers.map(|(herd, names)| format!("{} for {herd}", names.join(" and "))));
+                add(&mut releases, &[&time(release.time), workspace, environment, &release.artifact, &commit, &release.by, &approvers]);
+                artifacts.insert(release.artifact.clone(), stored.map(|stored| stored.checks).unwrap_or_default());
+            }
+        }
+        for (digest, checks) in &artifacts {
+            let check = |name: &str| checks.get(name).map_or("not recorded", String::as_str);
+            add(&mut tests, &[digest, check("tests"), check("signature"), check("provenance")]);
+        }
+        Ok([releases, tests])
+    }
+
+    /// How often each check of each scenario has held.
+    fn quality(&self, question: &Question) -> Result<Exhibit, BarnError> {
+        let columns = ["workspace", "environment", "scenario", "check", "held", "failed", "last failed run"];
+        let mut quality = exhibit("quality", "Quality verdicts of runs", &columns, "Only what contracts and scenarios declare is checked.");
+        let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
+        let (entries, mut without_record) = (self.barn.list(RUNS, "", ALL)?.0, 0);
+        for (number, run) in entries.iter().map(message::<Run>).enumerate() {
+            let run = run?;
+            let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());
+            if let Some(ended) = ended.filter(|ended| number == 0 && entries.len() >= KEPT_RUNS && *ended > question.period.start) {
+                quality.gaps.push(format!("The cluster keeps {KEPT_RUNS} runs, so those before {} are missing.", time(ended)));
+            }
+            if !has_ended(&run)
+                || run.attempt == 0
+                || !question.covers(&run.herd)
+                || !ended.is_some_and(|ended| question.period.contains(&ended))
+            {
+                continue;
+            }
+            let verdicts = serde_json::from_str::<RunRecord>(&run.record).map(|record| record.verdicts);
+            without_record += u64::from(verdicts.is_err());
+            let verdicts = verdicts.into_iter().flatten().map(|verdict| (format!("{}: {}", verdict.kind, verdict.title), verdict.holds));
+            for (check, holds) in verdicts.chain([("the run succeeds".to_owned(), run.state() == runi_api::v1::run::State::Succeeded)]) {
+                let count = counts.entry([run.workspace.clone(), run.environment.clone(), run.scenario.clone(), check]).or_default();
+                *count = if holds { (count.0 + 1, count.1, count.2.clone()) } else { (count.0, count.1 + 1, run.id.clone()) };
+            }
+        }
+        if without_record > 0 {
+            quality.gaps.push(format!("Runs that have left no record of their checks: {without_record}."));
+        }
+        for ([workspace, environment, scenario, check], (held, failed, last)) in &counts {
+            add(&mut quality, &[workspace, environment, scenario, check, &held.to_string(), &failed.to_string(), last]);
+        }
+        Ok(quality)
+    }
+
+    /// Where the sensitive fields of the applied workspaces go.
+    async fn personal_data(&self, question: &Question, deployments: &[Deployment]) -> Result<Exhibit, Status> {
+        let columns = ["workspace", "environment", "field", "labels", "scenario", "output", "shows"];
+        let gap = "Runi knows only the fields that contracts label, in the versions that run now and without overrides.";
+        let mut personal = exhibit("personal-data", "Personal fields", &columns, gap);
+        personal.gaps.push("`runi privacy` in each workspace has the purposes, the recipients and the retention.".to_owned());
+        for deployment in deployments {
+            let Deployment { workspace, environment, scenarios, .. } = deployment;
+            let (artifact, _directory) = self.open_artifact(&deployment.artifact).await?;
+            let (name, engine, today) = (environment.clone(), self.engine, Date::from_unix(chrono::Utc::now().timestamp()));
+            let compile = move || {
+                let compiled = Compiled::of(&artifact, &name, Vec::new(), &engine).ok();
+                Ok(compiled.map(|compiled| PrivacyReport::new(&compiled.workspace, &compiled.pipelines, &compiled.report, today).fields))
+            };
+            let Some(fields) = blocking(compile).await? else {
+                personal
+                    .gaps
+                    .push(format!("This version of Runi cannot compile `{workspace}` in `{environment}`, so its fields are missing."));
+                continue;
+            };
+            for field in fields {
+                let labels = joined(&field.labels);
+                for scenario in field.scenarios.iter().filter(|name| scenarios.get(*name).is_some_and(|one| question.covers(&one.herd))) {
+                    let outputs = field.outputs.iter().filter(|output| output.scenario == *scenario);
+                    let mut outputs: Vec<_> =
+                        outputs.map(|output| (format!("{} ({})", output.output, output.column), shows(output))).collect();
+                    if outputs.is_empty() {
+                        outputs.push(("none".to_owned(), "nothing".to_owned()));
+                    }
+                    for (output, shows) in outputs {
+                        add(&mut personal, &[workspace, environment, &field.field, &labels, scenario, &output, &shows]);
+                    }
+                }
+            }
+        }
+        Ok(personal)
+    }
+}
+
+fn shows(output: &FieldOutput) -> String {
+    match &output.exposure {
+        Exposure::Masked { mask } => format!("the mask `{}`", mask.name()),
+        Exposure::Readable { .. } => "the value".to_owned(),
+        Exposure::Released(_) => "what a step has released".to_owned(),
+        Exposure::Presence => "whether it has a value".to_owned(),
+        Exposure::Quarantine { raw: true } => "the value in invalid rows".to_owned(),
+        Exposure::Quarantine { raw: false } => "`***` in invalid rows".to_owned(),
+    }
+}
+
+/// Divides the records into those about approvals, refusals and all others.
+fn audit(records: &[AuditRecord]) -> [Exhibit; 3] {
+    let columns = ["time", "who", "action", "reason"];
+    let mut approvals = exhibit("approvals", "Proposals and approvals", &columns[..3], "Runi knows accounts, but not who uses them.");
+    let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account in a minute.";
+    let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
+    let gap = "Calls that only read are not recorded. The hash proves something only if you compare it with one that you keep elsewhere.";
+    let mut others = exhibit("audit", "Other records of the audit log", &columns[..3], gap);
+    for AuditRecord { time: when, who, action, refused } in records {
+        let when = time(when.unwrap_or_default());
+        match refused.is_empty() {
+            false => add(&mut refusals, &[&when, who, action, refused]),
+            true if VERBS.iter().any(|verb| action.starts_with(verb)) => add(&mut approvals, &[&when, who, action]),
+            true => add(&mut others, &[&when, who, action]),
+        }
+    }
+    let mut exhibits = [approvals, refusals, others];
+    if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
+        let since = time(first.time.unwrap_or_default());
+        let gap = format!("An export has {MAX_RECORDS} records, so those before {since} are missing. Export a shorter period for them.");
+        exhibits.iter_mut().for_each(|exhibit| exhibit.gaps.push(gap.clone()));
+    }
+    exhibits
+}

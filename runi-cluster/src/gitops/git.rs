@@ -1,0 +1,234 @@
+//! Reads a branch with the program `git`. The server is not trusted.
+//!
+//! Git only downloads objects into a new, bare repository. Nothing is checked out, so no hook, filter, link or submodule takes effect. It reads no
+//! configuration of the machine, speaks only the protocol of the address, and follows no redirect.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use runi_api::v1::Repository;
+use runi_model::name::slug;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use url::{Host, Url};
+use zeroize::Zeroizing;
+
+/// The directory of the objects, below that of a build.
+const OBJECTS: &str = "repository";
+/// The greatest size of a branch with its history, in bytes.
+const MAX_SIZE: u64 = 500_000_000;
+pub(super) const TOO_LARGE: &str = "the branch has more than 500 MB with its history";
+/// How long one command may take.
+const TIME: Duration = Duration::from_secs(300);
+/// How much of what git prints is read, in bytes.
+const MAX_OUTPUT: u64 = 1 << 20;
+/// How many names of authors are kept, and the greatest length of each text.
+const MAX_TEXT: usize = 500;
+/// What git gets of the environment of the member.
+const INHERITED: &[&str] =
+    &["PATH", "SYSTEMROOT", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY", "GIT_SSL_CAINFO", "GIT_SSL_CAPATH"];
+const SETTINGS: &[(&str, &str)] = &[
+    // A redirect would take the credentials to another server.
+    ("http.followRedirects", "false"),
+    ("http.lowSpeedLimit", "100"),
+    ("http.lowSpeedTime", "60"),
+    // Objects stay compressed.
+    ("fetch.unpackLimit", "1"),
+    ("pack.threads", "1"),
+    ("maintenance.auto", "false"),
+    ("gc.auto", "0"),
+];
+
+/// Refuses everything that git could take for something else than an address, a branch and a directory.
+pub(crate) fn check_settings(repository: &Repository) -> Result<(), String> {
+    let Repository { workspace, environment, url, branch, directory, .. } = repository;
+    if [workspace, environment, url, branch, directory].iter().any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control)) {
+        return Err(format!("each setting of a repository is one line of at most {MAX_TEXT} bytes"));
+    }
+    if slug(workspace).is_empty() || slug(environment).is_empty() {
+        return Err("a repository needs the name of its workspace, and an environment".to_owned());
+    }
+    // No message repeats the address, because it may contain a password.
+    let wrong =
+        || "the address of a repository looks like `https://github.com/acme/orders.git`; members use no paths and no SSH".to_owned();
+    let parsed = Url::parse(url).map_err(|_| wrong())?;
+    let is_local = match parsed.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        host => host == Some(Host::Domain("localhost")),
+    };
+    if !(parsed.scheme() == "https" || parsed.scheme() == "http" && is_local) {
+        return Err(wrong());
+    }
+    if !parsed.username().is_empty() || parsed.password().is_some() || parsed.query().is_some() || parsed.fragment().is_some() {
+        return Err("the address must not contain credentials or a query; `--secret HERD/NAME` names a secret with a token".to_owned());
+    }
+    // Git has another parser, which must not find another host.
+    if parsed.as_str() != url {
+        return Err(format!("write the address as `{parsed}`"));
+    }
+    let is_plain = |part: &str| {
+        !part.is_empty() && !part.starts_with(['-', '.']) && part.chars().all(|c| c.is_ascii_alphanumeric() || "-_.+".contains(c))
+    };
+    if !branch.split('/').all(is_plain) || branch.contains("..") {
+        return Err(format!("`{branch}` is not the name of a branch, such as `main` or `release/2026`"));
+    }
+    if !directory.is_empty() && directory.split('/').any(|part| matches!(part, "" | "." | "..") || part.contains('\\')) {
+        return Err(format!("`{directory}` is not a directory in the repository, such as `pipelines/orders`"));
+    }
+    Ok(())
+}
+
+pub(super) struct Remote<'a> {
+    repository: &'a Repository,
+    /// An empty directory, which gets the objects.
+    directory: &'a Path,
+    /// The password alone, and with the user in Base64.
+    credentials: Option<[Zeroizing<String>; 2]>,
+}
+
+impl<'a> Remote<'a> {
+    /// `secret` is a token, or `USER:PASSWORD`.
+    pub(super) fn new(repository: &'a Repository, directory: &'a Path, secret: Option<&[u8]>) -> Self {
+        let credentials = secret.map(|secret| {
+            let secret = Zeroizing::new(String::from_utf8_lossy(secret).into_owned());
+            // GitHub and GitLab accept a token with any user.
+            let (user, password) = secret.split_once(':').unwrap_or(("runi", &secret));
+            [password.to_owned(), STANDARD.encode(Zeroizing::new(format!("{user}:{password}")))].map(Zeroizing::new)
+        });
+        Self { repository, directory, credentials }
+    }
+
+    fn reference(&self) -> String {
+        format!("refs/heads/{}", self.repository.branch)
+    }
+
+    /// The newest commit of the branch. This downloads no objects.
+    pub(super) async fn head(&self) -> Result<String, String> {
+        let reference = self.reference();
+        self.git(&["init", "--quiet", "--bare", "--template="]).await?;
+        let listed = self.git(&["ls-remote", "--", &self.repository.url, &reference]).await?;
+        let found = listed.lines().filter_map(|line| line.split_once('\t')).find(|(id, name)| *name == reference && id.len() == 40);
+        found.map(|(id, _)| id.to_owned()).ok_or_else(|| format!("the repository has no branch `{}`", self.repository.branch))
+    }
+
+    /// Downloads the branch after [`Self::head`], and returns its commit, which may be a newer one.
+    pub(super) async fn fetch(&self) -> Result<String, String> {
+        let wanted = format!("+{}:refs/heads/followed", self.reference());
+        self.git(&["fetch", "--quiet", "--no-tags", "--no-recurse-submodules", "--", &self.repository.url, &wanted]).await?;
+        Ok(self.git(&["rev-parse", "--verify", "refs/heads/followed^{commit}"]).await?.trim().to_owned())
+    }
+
+    /// Whether the history of `head` has the commit.
+    pub(super) async fn contains(&self, head: &str, commit: &str) -> bool {
+        self.git(&["merge-base", "--is-ancestor", commit, head]).await.is_ok()
+    }
+
+    /// The names that the accounts of the authors may have: each address, and its part before `@`. Without `since`, only the last commit counts.
+    pub(super) async fn authors(&self, head: &str, since: Option<&str>) -> Result<Vec<String>, String> {
+        let range = since.map_or_else(|| "--max-count=1".to_owned(), |since| format!("^{since}"));
+        let listed = self.git(&["log", "--no-merges", "--format=%ae", &range, head, "--"]).await?;
+        let names = listed.lines().flat_map(|address| [address, address.split('@').next().unwrap_or_default()]);
+        let names: BTreeSet<&str> = names.filter(|name| crate::api::is_name(name)).collect();
+        Ok(names.into_iter().take(MAX_TEXT).map(str::to_owned).collect())
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("git");
+        command.args(arguments).current_dir(self.directory).env_clear();
+        command.envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        // Without a home of its own, curl would read `.netrc` of the user.
+        command.env("HOME", self.directory).env("GIT_DIR", self.directory.join(OBJECTS));
+        command.env("GIT_ALLOW_PROTOCOL", self.repository.url.split(':').next().unwrap_or_default());
+        command.envs([
+            ("GIT_CONFIG_NOSYSTEM", "1"),
+            ("GIT_TERMINAL_PROMPT", "0"),
+            ("GIT_NO_REPLACE_OBJECTS", "1"),
+            ("GIT_ALLOC_LIMIT", "256m"),
+        ]);
+        // Every user of the machine can read arguments, but not variables.
+        let header = self.credentials.as_ref().map(|[_, encoded]| Zeroizing::new(format!("Authorization: Basic {}", encoded.as_str())));
+        let settings: Vec<_> =
+            SETTINGS.iter().copied().chain(header.as_ref().map(|header| ("http.extraHeader", header.as_str()))).collect();
+        command.env("GIT_CONFIG_COUNT", settings.len().to_string());
+        for (number, (key, value)) in settings.into_iter().enumerate() {
+            command.env(format!("GIT_CONFIG_KEY_{number}"), key).env(format!("GIT_CONFIG_VALUE_{number}"), value);
+        }
+        #[cfg(unix)]
+        command.process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+    }
+
+    async fn git(&self, arguments: &[&str]) -> Result<String, String> {
+        let spawned = self.command(arguments).spawn();
+        let mut child = spawned.map_err(|error| format!("the member that leads cannot start `git`: {error}; install it on all members"))?;
+        let mut helpers = Helpers(child.id());
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let (status, output, messages) = tokio::select! {
+            ended = async { tokio::join!(child.wait(), read(stdout), read(stderr)) } => ended,
+            () = tokio::time::sleep(TIME) => return Err(format!("the server has not finished its answer in {} minutes", TIME.as_secs() / 60)),
+            () = grows_too_large(self.directory) => return Err(TOO_LARGE.to_owned()),
+        };
+        helpers.0 = None;
+        if status.is_ok_and(|status| status.success()) { Ok(output) } else { Err(self.failure(&messages)) }
+    }
+
+    fn failure(&self, messages: &str) -> String {
+        let line = messages.lines().find_map(|line| line.strip_prefix("fatal: ").or_else(|| line.strip_prefix("error: ")));
+        let mut reason = line.unwrap_or("git has failed").to_owned();
+        if reason.contains("could not read Username") {
+            return match self.repository.secret.is_empty() {
+                true => "the server wants credentials; add the repository again with `--secret HERD/NAME`".to_owned(),
+                false => "the server refuses the credentials; `runi secret set` replaces them".to_owned(),
+            };
+        }
+        // A server can repeat what it has got.
+        for secret in self.credentials.iter().flatten().filter(|secret| !secret.is_empty()) {
+            reason = reason.replace(secret.as_str(), "***");
+        }
+        reason.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect()
+    }
+}
+
+/// Ends the programs that git has started, unless git has ended by itself.
+struct Helpers(Option<u32>);
+
+impl Drop for Helpers {
+    fn drop(&mut self) {
+        #[cfg(unix)]
+        if let Some(group) = self.0.and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?)) {
+            let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+        }
+    }
+}
+
+async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        let _ = pipe.take(MAX_OUTPUT).read_to_end(&mut bytes).await;
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+async fn grows_too_large(directory: &Path) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let directory = directory.to_owned();
+        if tokio::task::spawn_blocking(move || size(&directory)).await.is_ok_and(|size| size > MAX_SIZE) {
+            return;
+        }
+    }
+}
+
+/// Each file takes a block at least.
+fn size(directory: &Path) -> u64 {
+    let of = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => size(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len().max(4096)),
+    };
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(of).sum()
+}

@@ -1,0 +1,183 @@
+//! One look at a branch: fetch, build, plan, apply.
+
+use super::git::{Remote, TOO_LARGE};
+use super::{Follower, short, stored};
+use crate::access::Caller;
+use crate::api::{Applied, ClusterService, Origin, STALE};
+use crate::barn::Transaction;
+use crate::cluster::status;
+use crate::deployment::Deployment;
+use crate::records::{deployment_key, json, repository_key};
+use bytes::Bytes;
+use prost::Message;
+use runi_api::v1::action::Kind;
+use runi_api::v1::progress::State;
+use runi_api::v1::{Action, MakePlanRequest, Progress, Repository};
+use std::path::Path;
+use tonic::{Code, Request, Status};
+
+/// The greatest length of a reason, in characters.
+const MAX_REASON: usize = 4096;
+/// The file with the artifact that runs, below the directory of a build.
+const RUNNING: &str = "running.tar";
+
+fn set(progress: &mut Progress, state: State, reason: &str) {
+    progress.set_state(state);
+    progress.reason = reason.chars().filter(|c| *c == '\n' || !c.is_control()).take(MAX_REASON).collect();
+}
+
+/// The command that asks for another look.
+fn sync_command(repository: &Repository) -> String {
+    format!("runi gitops sync --workspace '{}' --env {}", repository.workspace, repository.environment)
+}
+
+impl Follower {
+    /// An error means that the cluster was busy with something else, and nothing is stored.
+    pub(super) async fn sync(&self, key: &str) -> Result<(), Status> {
+        let barn = &self.cluster.barn;
+        barn.catch_up().await.map_err(status)?;
+        let Some((repository, _)) = stored(barn, key).map_err(status)? else { return Ok(()) };
+        let mut progress = repository.progress.clone().unwrap_or_default();
+        match self.advance(&repository, &mut progress).await {
+            Ok(()) => {}
+            Err(error) if matches!(error.code(), Code::Unavailable | Code::Aborted) || error.message() == STALE => return Err(error),
+            Err(error) => set(&mut progress, State::Failed, error.message()),
+        }
+        // Most looks find nothing new, and a plan stores its own progress.
+        while repository.progress.as_ref() != Some(&progress)
+            && let Some(transaction) = self.report(&repository, &progress)?
+            && !barn.commit(transaction).await.map_err(status)?.committed
+        {}
+        Ok(())
+    }
+
+    /// Stores progress. `None` if the repository was removed since it was read, or if other progress was stored, such as by another leader.
+    fn report(&self, read: &Repository, progress: &Progress) -> Result<Option<Transaction>, Status> {
+        let key = repository_key(&read.workspace, &read.environment);
+        let found = stored(&self.cluster.barn, &key).map_err(status)?;
+        let Some((mut now, revision)) = found.filter(|(now, _)| now.id == read.id && now.progress == read.progress) else {
+            return Ok(None);
+        };
+        // The branch could come back to this commit, and must then be held again.
+        for allowed in [&mut now.force, &mut now.remove] {
+            if *allowed != progress.head || progress.state() == State::Applied {
+                allowed.clear();
+            }
+        }
+        now.progress = Some(progress.clone());
+        Ok(Some(Transaction::default().require(&key, revision).put(key, now.encode_to_vec())))
+    }
+
+    async fn advance(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
+        let cluster = &self.cluster;
+        let is_asked = std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
+        runi_state::create_private_directory(&self.directory)?;
+        let directory = tempfile::tempdir_in(&self.directory)?;
+        let secret = repository.secret.split_once('/').map(|(herd, name)| cluster.secret_value(herd, name)).transpose().map_err(status)?;
+        let remote = Remote::new(repository, directory.path(), secret.iter().flatten().next().map(|value| value.as_slice()));
+        let head = match secret {
+            Some(None) => Err("its secret was removed; `runi secret set` stores it again".to_owned()),
+            _ => remote.head().await,
+        };
+        let Some(head) = reached(head, progress) else { return Ok(()) };
+        let running = json::<Deployment>(&cluster.barn, &deployment_key(&repository.workspace, &repository.environment)).map_err(status)?;
+        let running = running.map(|(deployment, _)| deployment.artifact).unwrap_or_default();
+        if head == progress.head && !is_asked && progress.state() != State::Waiting {
+            // A rollback has to last until somebody has mended the branch.
+            if progress.state() == State::Applied && running != progress.deployed {
+                let reason =
+                    format!("somebody has applied another version; the next commit replaces it, or `{}`", sync_command(repository));
+                set(progress, State::Diverged, &reason);
+            }
+            return Ok(());
+        }
+        if head != progress.head || running != progress.deployed || cluster.stored_artifact(&progress.artifact).map_err(status)?.is_none() {
+            let fetched = remote.fetch().await;
+            // Otherwise, each look would download all of this again.
+            if fetched.as_ref().is_err_and(|reason| reason == TOO_LARGE) {
+                (progress.head, progress.artifact) = (head, String::new());
+                return Err(Status::failed_precondition(TOO_LARGE));
+            }
+            let Some(head) = reached(fetched, progress) else { return Ok(()) };
+            (progress.head, progress.artifact, progress.deployed) = (head.clone(), String::new(), running);
+            let follows = !progress.applied.is_empty() && remote.contains(&head, &progress.applied).await;
+            if !follows && !progress.applied.is_empty() && repository.force != head {
+                let (applied, next) = (short(&progress.applied), format!("{} --force {}", sync_command(repository), short(&head)));
+                let reason = format!("the branch does not contain {applied} any more, which was applied; if this is right, use `{next}`");
+                set(progress, State::Rewritten, &reason);
+                return Ok(());
+            }
+            progress.authors = remote.authors(&head, follows.then_some(&progress.applied)).await.map_err(Status::internal)?;
+            progress.artifact = self.build(repository, progress, directory.path()).await?;
+        }
+        self.apply(repository, progress).await
+    }
+
+    /// What the account of a repository may do at the moment.
+    fn account(&self, repository: &Repository) -> Result<Caller, Status> {
+        let message = format!("the account `{}` was removed; add the repository again with `--as ACCOUNT`", repository.account);
+        self.cluster.caller(&repository.account).map_err(status)?.ok_or_else(|| Status::permission_denied(message))
+    }
+
+    /// Builds, tests and stores the artifact of the newest commit, and returns its digest.
+    async fn build(&self, repository: &Repository, progress: &Progress, directory: &Path) -> Result<String, Status> {
+        let Repository { url, workspace, environment, .. } = repository;
+        let account = self.account(repository)?;
+        let mut arguments = vec!["gitops".to_owned(), "build".to_owned(), progress.head.clone(), format!("--url={url}")];
+        arguments.extend([format!("--path={}", repository.directory), format!("--workspace={workspace}"), format!("--env={environment}")]);
+        if let Some(archive) = self.cluster.archive(&progress.deployed).map_err(status)? {
+            tokio::fs::write(directory.join(RUNNING), archive).await?;
+            arguments.push(format!("--running={RUNNING}"));
+        }
+        let build = self.build.lock().await;
+        let output = Bytes::from(build(directory.to_owned(), arguments).await.map_err(Status::failed_precondition)?);
+        drop(build);
+        // The first line is the key that the slice has made for itself. It counts for this one artifact.
+        let end = output.iter().position(|byte| *byte == b'\n').ok_or_else(|| Status::internal("the build has printed no artifact"))?;
+        let key = String::from_utf8_lossy(&output.slice(..end)).into_owned();
+        Ok(self.cluster.store_artifact(output.slice(end + 1..), &account.name, Some(key)).await?.digest)
+    }
+
+    async fn apply(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
+        let (service, account) = (ClusterService(self.cluster.clone()), self.account(repository)?);
+        // Otherwise, each look would run a failing scenario again.
+        let (artifact, environment) = (progress.artifact.clone(), repository.environment.clone());
+        let mut request = Request::new(MakePlanRequest { artifact, environment, keep_drift: true });
+        request.extensions_mut().insert(account.clone());
+        let plan = service.plan(request).await?.into_inner();
+        // The slice has checked this too, but it has run the tests of a stranger.
+        if plan.workspace != repository.workspace {
+            return Err(Status::permission_denied(format!("the artifact is not that of `{}`", repository.workspace)));
+        }
+        let name = |action: &Action| {
+            if action.scenario.is_empty() { format!("the herd `{}`", action.herd) } else { format!("`{}`", action.scenario) }
+        };
+        let removed: Vec<String> = plan.actions.iter().filter(|action| action.kind() == Kind::Remove).map(name).collect();
+        if !removed.is_empty() && repository.remove != progress.head {
+            let next = format!("{} --remove {}", sync_command(repository), short(&progress.head));
+            set(progress, State::Removes, &format!("if this is right, use `{next}`: the commit removes {}", removed.join(", ")));
+            return Ok(());
+        }
+        let mut applied = Progress { applied: progress.head.clone(), authors: Vec::new(), ..progress.clone() };
+        set(&mut applied, State::Applied, "");
+        if !plan.actions.is_empty() {
+            applied.deployed.clone_from(&plan.artifact);
+            // One transaction applies the commit and says so. So no leader applies it again.
+            let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
+            let phrase = format!(" from the commit {} of {}", progress.head, repository.url);
+            let origin = Origin { transaction, authors: progress.authors.clone(), phrase };
+            if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
+                set(progress, State::Waiting, &reason);
+                return Ok(());
+            }
+        }
+        *progress = applied;
+        Ok(())
+    }
+}
+
+/// Notes whether the remote has answered. What is known about the last commit stays.
+fn reached(answer: Result<String, String>, progress: &mut Progress) -> Option<String> {
+    progress.unreachable = answer.as_ref().err().cloned().unwrap_or_default();
+    answer.ok()
+}

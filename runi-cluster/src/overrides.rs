@@ -1,0 +1,138 @@
+//! Other values for variables and limits, which end by themselves.
+//!
+//! An override changes no artifact. A run verifies the signed files as always, and compiles them with the other value, so all rules of the
+//! compiler hold. Each environment has one list. Whoever reads it leaves out what has ended, and so the next change removes this.
+
+use crate::artifacts::blocking;
+use crate::barn::{Barn, BarnError};
+use crate::cluster::{Cluster, status};
+use crate::deployment::{Declared, Deployed, Deployment, set_limits};
+use crate::records::{message, overrides_key};
+use prost_types::Timestamp;
+use runi_api::v1::{Override, Overrides, Run};
+use runi_lang::workspace::OpenError;
+use runi_lang::workspace::herd::{Herd, parse_bytes, parse_cpu};
+use runi_model::ir::Resources;
+use runi_sbom::{Compiled, ContentsError};
+use std::time::SystemTime;
+use tonic::Status;
+
+/// With less, a run cannot start.
+const LEAST_CPU_MILLI: u64 = 10;
+const LEAST_MEMORY: u64 = 64 << 20;
+/// No machine has more, and sums of such amounts do not overflow.
+const MOST: u64 = 1 << 50;
+
+/// The overrides that have not ended, and the revision of their list.
+pub(crate) fn active(barn: &Barn, workspace: &str, environment: &str) -> Result<(Vec<Override>, u64), BarnError> {
+    let Some(entry) = barn.get(&overrides_key(workspace, environment))? else { return Ok((Vec::new(), 0)) };
+    let Overrides { mut overrides } = message(&entry)?;
+    let now = Timestamp::from(SystemTime::now()).seconds;
+    overrides.retain(|one| one.until.is_some_and(|until| until.seconds > now));
+    Ok((overrides, entry.revision))
+}
+
+/// Gives a run its overrides and its limits.
+pub(crate) fn prepare(barn: &Barn, run: &mut Run, deployed: &Deployed, herd: Option<&Herd>) -> Result<(), BarnError> {
+    // With other values, a second attempt would add the rows of the first one again.
+    if run.attempt == 0 {
+        let own = |one: &Override| one.herds.contains(&run.herd) && (one.scenario.is_empty() || one.scenario == run.scenario);
+        let found = active(barn, &run.workspace, &run.environment)?.0.into_iter().filter(own);
+        run.overrides = found.map(|one| Override { herds: Vec::new(), ..one }).collect();
+    }
+    match with_limits(deployed, &run.scenario, &run.overrides) {
+        Ok(Some(limited)) => set_limits(run, &limited, herd),
+        _ => set_limits(run, deployed, herd),
+    }
+    Ok(())
+}
+
+/// A scenario with the limits of its overrides. `None` if it has none.
+fn with_limits(deployed: &Deployed, scenario: &str, overrides: &[Override]) -> Result<Option<Deployed>, String> {
+    let mut limited: Option<Deployed> = None;
+    for Override { name, value, .. } in overrides.iter().filter(|one| one.scenario == scenario) {
+        let resources = limited.get_or_insert_with(|| deployed.clone()).resources.get_or_insert_default();
+        let (limit, parsed, least, wanted) = match name.as_str() {
+            "cpu" => (&mut resources.cpu_milli, parse_cpu(value), LEAST_CPU_MILLI, "cores from `10m` on, such as `2` or `0.5`"),
+            "memory" => (&mut resources.memory, parse_bytes(value), LEAST_MEMORY, "an amount from `64MiB` on, such as `4GiB`"),
+            _ => return Err(format!("a scenario has no limit `{name}`; write `{scenario}.cpu` or `{scenario}.memory`")),
+        };
+        let amount = parsed.filter(|amount| (least..=MOST).contains(amount));
+        *limit = Some(amount.ok_or_else(|| format!("`{value}` is not a value for `{name}`; write {wanted}"))?);
+    }
+    Ok(limited)
+}
+
+/// Refuses limits that cannot be read, or that do not fit into the quotas of the herd.
+pub(crate) fn check_limits(deployed: &Deployed, scenario: &str, overrides: &[Override], herd: Option<&Herd>) -> Result<(), Status> {
+    let Some(limited) = with_limits(deployed, scenario, overrides).map_err(Status::invalid_argument)? else { return Ok(()) };
+    let (slices, quotas) = (limited.slices(), herd.map(|herd| herd.quotas.clone()).unwrap_or_default());
+    let quota = match (Resources::divide_cpu(&slices, quotas.cpu_milli), Resources::divide_memory(&slices, quotas.memory_bytes)) {
+        (None, _) => format!("{}m of CPU", quotas.cpu_milli.unwrap_or_default()),
+        (_, None) => format!("{} MiB of memory", quotas.memory_bytes.unwrap_or_default() >> 20),
+        _ => return Ok(()),
+    };
+    let next = "`[quotas]` in its file can change this";
+    Err(Status::failed_precondition(format!("`{scenario}` would need more than the {quota} of the herd `{}`; {next}", deployed.herd)))
+}
+
+impl Cluster {
+    /// What a deployment becomes with the variables of these overrides. Refuses values that only a new version could bring.
+    pub(crate) async fn with_variables(&self, deployment: &Deployment, overrides: &[Override]) -> Result<Deployment, Status> {
+        let variables: Vec<_> = overrides.iter().filter_map(Override::variable).collect();
+        if variables.is_empty() {
+            return Ok(deployment.clone());
+        }
+        let (artifact, _directory) = self.open_artifact(&deployment.artifact).await?;
+        let (environment, engine) = (deployment.environment.clone(), self.engine);
+        let compile = move || {
+            let compiled = Compiled::of(&artifact, &environment, variables, &engine).map_err(explained)?;
+            Declared::with(&artifact, &environment, &compiled.pipelines).map_err(|error| Status::internal(error.to_string()))
+        };
+        let changed = blocking(compile).await?.ok_or_else(|| Status::internal("the artifact has lost its environment"))?.deployment;
+        // The cluster has checked the secrets, and orders the runs, as the artifact declares them.
+        let is_like = |(name, deployed): (&String, &Deployed)| {
+            changed.scenarios.get(name).is_some_and(|other| other.secrets == deployed.secrets && other.after == deployed.after)
+        };
+        if !deployment.scenarios.iter().all(is_like) {
+            let message = "with this value, a scenario needs other secrets, or reads from other scenarios; change `Runi.toml` instead";
+            return Err(Status::failed_precondition(message));
+        }
+        Ok(changed)
+    }
+
+    /// Refuses a new version with which the runs of an override would fail, or would change although the plan does not say so. Returns the
+    /// revision of the overrides.
+    pub(crate) async fn check_overrides(&self, wanted: &Deployment, known: Option<&Deployment>) -> Result<u64, Status> {
+        let (overrides, revision) = active(&self.barn, &wanted.workspace, &wanted.environment).map_err(status)?;
+        let Some(known) = known.filter(|_| overrides.iter().any(|one| one.scenario.is_empty())) else { return Ok(revision) };
+        let refuse = |reason: &str| {
+            let next = "`runi config list` shows the overrides, and `runi config unset` ends one";
+            Status::failed_precondition(format!("an override does not fit this version: {reason}; {next}"))
+        };
+        let after = self.with_variables(wanted, &overrides).await.map_err(|error| refuse(error.message()))?;
+        let before = self.with_variables(known, &overrides).await.map_err(|error| refuse(error.message()))?;
+        // Such a change would need neither a permission nor an approval.
+        let is_hidden = |(name, deployed): (&String, &Deployed)| {
+            known.scenarios.get(name) == Some(deployed) && before.scenarios.get(name) != after.scenarios.get(name)
+        };
+        if wanted.scenarios.iter().any(is_hidden) {
+            return Err(refuse("a scenario changes only while the override lasts, so the plan cannot show this"));
+        }
+        Ok(revision)
+    }
+}
+
+fn explained(error: ContentsError) -> Status {
+    match &error {
+        ContentsError::Problems { errors, .. } => {
+            let first = errors.first().map(|first| format!(": `{}`: {} ({})", first.place.path, first.message, first.code));
+            Status::failed_precondition(format!("with this value, the workspace has errors{}", first.unwrap_or_default()))
+        }
+        ContentsError::Open(OpenError::UnknownVariable { known, .. }) => {
+            let known = if known.is_empty() { "none".to_owned() } else { format!("`{}`", known.join("`, `")) };
+            Status::invalid_argument(format!("{error}; the workspace has {known}"))
+        }
+        _ => Status::invalid_argument(error.to_string()),
+    }
+}
