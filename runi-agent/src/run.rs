@@ -6,13 +6,14 @@ use crate::places::Places;
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
 use crate::steps::Steps;
 use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start};
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::sync::watch;
@@ -29,6 +30,8 @@ const MAX_PENDING: usize = 4 << 20;
 const MAX_OUTPUT: u64 = 32 << 20;
 /// The longest time between two attempts to report something.
 const MAX_WAIT: Duration = Duration::from_secs(10);
+/// How far the clock of this machine may be behind that of the leader.
+const MAX_SKEW: Duration = Duration::from_secs(300);
 
 /// Names the files of an attempt. An earlier one may still be there.
 pub(crate) fn name(run: &Run) -> String {
@@ -68,6 +71,7 @@ async fn execute(
     steps: &mut Steps,
     cancelled: watch::Receiver<bool>,
 ) -> Result<End, String> {
+    end_of_interval(run, cancelled.clone()).await;
     let pipeline = fetch(agent, run, archive).await?;
     let places = Places::of(&pipeline, run, &start.outputs, &agent.options.data)?;
     // Other systems have no limits, so the run computes all steps itself.
@@ -104,6 +108,15 @@ async fn execute(
     let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
     let was_cancelled = *cancelled.borrow();
     Ok(End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory))
+}
+
+/// A run refuses an interval that has not ended by its own clock. At midnight, the leader may be a moment ahead.
+async fn end_of_interval(run: &Run, mut cancelled: watch::Receiver<bool>) {
+    let end = run.interval.parse::<Interval>().ok().and_then(|interval| u64::try_from(interval.next().start()).ok());
+    let left = end.and_then(|end| (UNIX_EPOCH + Duration::from_secs(end)).duration_since(SystemTime::now()).ok());
+    if let Some(left) = left.filter(|left| *left <= MAX_SKEW) {
+        let _ = tokio::time::timeout(left, cancelled.wait_for(|is_cancelled| *is_cancelled)).await;
+    }
 }
 
 /// Starts a slice. It ends when its input is closed.
@@ -206,7 +219,9 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
     // Only the scenario itself needs its files and secrets, not the whole workspace.
     let arguments =
         ["run", &run.scenario, "--keep-going", "--wait", "--artifact", &artifact, "--policy", POLICY, "--env", &run.environment];
-    let arguments = arguments.into_iter().chain(["--memory", &memory, "--format", "json"]).map(str::to_owned);
+    let during = ["--start", &run.interval, "--end", &run.interval].into_iter().filter(|_| !run.interval.is_empty());
+    let arguments = arguments.into_iter().chain(during).chain(run.again.then_some("--again"));
+    let arguments = arguments.chain(["--memory", &memory, "--format", "json"]).map(str::to_owned);
     let variables = run.overrides.iter().filter_map(Override::variable).map(|(name, value)| format!("--var={name}={value}"));
     let arguments = arguments.chain(variables).collect();
     Slice {

@@ -1,6 +1,6 @@
 //! The agents that are connected to this member. This is only in memory: after a change of the leader, agents connect again.
 
-use crate::scheduler::{Amount, Node};
+use crate::scheduler::{Amount, Node, Request};
 use runi_api::v1::{Agent, Attempt, AttendRequest, Order, Resources, Run, Start, order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +23,8 @@ pub(crate) struct Agents {
     connected: Mutex<BTreeMap<String, Connected>>,
     /// Since when agents with runs are missing.
     missing: Mutex<BTreeMap<String, Instant>>,
+    /// The runs for which the last round has looked for an agent.
+    ready: Mutex<Vec<Request>>,
     /// Wakes the controller.
     pub changed: Arc<Notify>,
 }
@@ -86,6 +88,14 @@ impl Agents {
             return None;
         }
         Some(*lock(&self.missing).entry(name.to_owned()).or_insert_with(Instant::now))
+    }
+
+    pub(crate) fn ready(&self) -> Vec<Request> {
+        lock(&self.ready).clone()
+    }
+
+    pub(crate) fn set_ready(&self, requests: Vec<Request>) {
+        *lock(&self.ready) = requests;
     }
 
     /// The connected agents.

@@ -2,6 +2,7 @@
 //! changed meanwhile, so an old leader cannot do harm.
 
 use crate::audit::{only, record_for};
+use crate::backfill;
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::decisions::Round;
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant};
 /// How long an agent may be missing before others get its runs. It goes on with them meanwhile.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long agents may take to find a new leader. Until then, nobody can say that one is missing.
-const RECONNECT: Duration = Duration::from_secs(15);
+pub(crate) const RECONNECT: Duration = Duration::from_secs(15);
 /// How often old records are removed.
 const TIDY: Duration = Duration::from_secs(3600);
 /// How many runs start at the same time. The members store what they get together as one piece.
@@ -96,11 +97,12 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
     let mut round = Round::new(load.clone());
     let mut active: BTreeSet<String> = running().map(latest_key).collect();
     // The queue has the oldest runs first.
-    let newest: BTreeMap<String, String> = queue.iter().map(|(run, _)| (latest_key(run), run.artifact.clone())).collect();
+    let whole = queue.iter().map(|(run, _)| run).filter(|run| run.interval.is_empty());
+    let newest: BTreeMap<String, String> = whole.map(|run| (latest_key(run), run.artifact.clone())).collect();
     let mut deployments: BTreeMap<String, Option<Deployment>> = BTreeMap::new();
     // The first run of each herd that waits until others end.
     let mut first_waiting: BTreeMap<String, Run> = BTreeMap::new();
-    let (mut starts, mut explanations) = (Vec::new(), Vec::new());
+    let (mut starts, mut explanations, mut ready) = (Vec::new(), Vec::new(), Vec::new());
     for (mut run, revision) in prioritized(queue) {
         match run.state() {
             State::Running => {
@@ -120,7 +122,8 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             _ => continue,
         }
         let scenario = latest_key(&run);
-        if newest.get(&scenario).is_some_and(|newest| *newest != run.artifact) {
+        // No other run processes the interval of this one, so it gets the newest version instead.
+        if run.interval.is_empty() && newest.get(&scenario).is_some_and(|newest| *newest != run.artifact) {
             change(&mut run, State::Skipped, "a newer version of the scenario runs instead");
             cluster.save(&run, revision).await?;
             continue;
@@ -136,6 +139,11 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             cluster.save(&run, revision).await?;
             continue;
         };
+        if !run.interval.is_empty() && !backfill::fits(&run, deployed) {
+            change(&mut run, State::Skipped, "the scenario has another interval or another herd now");
+            cluster.save(&run, revision).await?;
+            continue;
+        }
         // Both would write the same outputs.
         if active.contains(&scenario) {
             explanations.extend(explained(run, revision, "waits for an earlier run of the same scenario".to_owned()));
@@ -163,6 +171,7 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
         // The quotas and the overrides may have changed since the run was created.
         overrides::prepare(&cluster.barn, &mut run, deployed, herd)?;
         let request = Request::of(&run);
+        ready.push(request.clone());
         match load.place(&request, &nodes) {
             Err(Wait::ForMachines(_)) if is_new => {}
             Err(wait) => {
@@ -178,6 +187,10 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             Ok(node) => {
                 round.add(request);
                 run.agent.clone_from(&node.name);
+                if let Some(deployment) = deployment.filter(|_| !run.interval.is_empty()) {
+                    run.artifact.clone_from(&deployment.artifact);
+                    run.again |= backfill::reads_new_rows(&cluster.barn, &run)?;
+                }
                 active.insert(scenario);
                 starts.push(Start {
                     revision,
@@ -190,6 +203,7 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             }
         }
     }
+    cluster.agents.set_ready(ready);
     round.store(&cluster.barn, &nodes).await?;
     let policy = cluster.run_policy()?;
     let started: Vec<_> = stream::iter(starts).map(|ready| start(cluster, ready, &policy)).buffer_unordered(AT_ONCE).collect().await;

@@ -9,8 +9,10 @@ use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
+use runi_model::interval::IntervalUnit;
 use runi_model::ir::{Format, Pipeline, Resources as Needed, is_bucket};
 use runi_model::name::slug;
+use runi_model::schedule::{Schedule, Trigger};
 use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -41,7 +43,7 @@ pub(crate) struct Declared {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deployed {
     pub herd: String,
-    /// Changes with everything but the position in its file.
+    /// Changes with everything but its schedule and the position in its file.
     digest: String,
     pub outputs: Vec<Output>,
     /// The scenarios whose outputs it reads.
@@ -54,6 +56,20 @@ pub(crate) struct Deployed {
     /// The same for each step with a slice of its own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     step_resources: BTreeMap<String, Needed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval: Option<IntervalUnit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Schedule>,
+    /// With `after=inputs`, the names of the sinks that it reads, by their scenario.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub follows: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Deployed {
+    /// Whether both differ only in when they run. The digest covers the interval.
+    fn runs_like(&self, other: &Self) -> bool {
+        *self == Self { interval: self.interval, schedule: self.schedule.clone(), follows: self.follows.clone(), ..other.clone() }
+    }
 }
 
 /// An artifact that was applied.
@@ -92,6 +108,7 @@ impl Declared {
         let read = files.keys().filter(|path| path.ends_with(".herd")).filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
         let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
+        let mut followed = followed(&pipelines);
         // Scenarios without a herd belong to one with the name of the workspace.
         let own_herd = slug(artifact.name());
         let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
@@ -104,6 +121,9 @@ impl Declared {
                 secrets: secrets(pipeline, &manifest, environment),
                 resources: pipeline.resources,
                 step_resources: pipeline.step_resources.clone(),
+                interval: pipeline.interval,
+                schedule: pipeline.schedule.clone(),
+                follows: followed.remove(&at).unwrap_or_default(),
             };
             (pipeline.slug.clone(), deployed)
         });
@@ -123,13 +143,20 @@ impl Declared {
 impl Deployment {
     /// The scenarios that run after a plan: those that are new, changed or drifted, and all that read from them.
     fn affected(&self, before: Option<&Self>, drifted: &BTreeSet<String>) -> BTreeSet<String> {
-        let is_same = |name: &str, deployed: &Deployed| before.is_some_and(|before| before.scenarios.get(name) == Some(deployed));
-        let mut affected: BTreeSet<String> = self
+        let is_same = |name: &str, deployed: &Deployed| {
+            before.and_then(|before| before.scenarios.get(name)).is_some_and(|before| before.runs_like(deployed))
+        };
+        let changed = self
             .scenarios
             .iter()
             .filter(|(name, deployed)| !is_same(name, deployed) || drifted.contains(*name))
             .map(|(name, _)| name.clone())
             .collect();
+        self.with_readers(changed)
+    }
+
+    /// These scenarios, and all that depend on them.
+    pub(crate) fn with_readers(&self, mut affected: BTreeSet<String>) -> BTreeSet<String> {
         loop {
             let reads = |deployed: &Deployed| deployed.after.iter().any(|writer| affected.contains(writer));
             let more: Vec<String> = self
@@ -162,12 +189,13 @@ impl Deployment {
         let known = |name: &str| before.and_then(|before| before.scenarios.get(name));
         let action =
             |kind: Kind, scenario: &str, herd: &str| Action { kind: kind.into(), scenario: scenario.to_owned(), herd: herd.to_owned() };
-        let mut actions: Vec<Action> = affected
+        let mut actions: Vec<Action> = self
+            .scenarios
             .iter()
-            .filter_map(|name| {
-                let deployed = self.scenarios.get(name)?;
+            .filter_map(|(name, deployed)| {
                 let kind = match known(name) {
                     None => Kind::Add,
+                    Some(before) if !affected.contains(name) => (before != deployed).then_some(Kind::Reschedule)?,
                     Some(before) if before != deployed => Kind::Change,
                     Some(_) if drifted.contains(name) => Kind::Heal,
                     Some(_) => Kind::Run,
@@ -175,6 +203,7 @@ impl Deployment {
                 Some(action(kind, name, &deployed.herd))
             })
             .collect();
+        let unchanged = u32::try_from(self.scenarios.len() - actions.len()).unwrap_or(u32::MAX);
         let removed = before.iter().flat_map(|before| &before.scenarios).filter(|(name, _)| !self.scenarios.contains_key(*name));
         actions.extend(removed.map(|(name, deployed)| action(Kind::Remove, name, &deployed.herd)));
         Plan {
@@ -183,10 +212,28 @@ impl Deployment {
             environment: self.environment.clone(),
             revision,
             actions,
-            unchanged: u32::try_from(self.scenarios.len() - affected.len()).unwrap_or(u32::MAX),
+            unchanged,
             ..Plan::default()
         }
     }
+}
+
+/// [`Deployed::follows`] of each pipeline with `after=inputs`, by its position. A reader of a table need not run when only the quarantine is written.
+fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> {
+    let sinks: Vec<_> = pipelines.iter().flat_map(|pipeline| pipeline.sinks.iter().map(move |sink| (&pipeline.slug, sink))).collect();
+    let follows = |pipeline: &Pipeline| pipeline.schedule.as_ref().is_some_and(|schedule| schedule.trigger == Trigger::Inputs);
+    let readers = pipelines.iter().map(|pipeline| (pipeline.inputs().filter(|_| follows(pipeline)).collect(), Vec::new()));
+    let writers = sinks.iter().map(|(_, sink)| {
+        (Vec::new(), [sink.location.path.clone()].into_iter().chain(sink.location.partition_files(&sink.partition)).collect())
+    });
+    let graph = Graph::new(readers.chain(writers));
+    let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for at in 0..pipelines.len() {
+        for (writer, sink) in graph.upstream(at).iter().filter_map(|node| sinks.get(node.checked_sub(pipelines.len())?)) {
+            followed.entry(at).or_default().entry((*writer).clone()).or_default().insert(sink.name.clone());
+        }
+    }
+    followed
 }
 
 /// Decides what a run of a scenario may use, and which parts of this are for its steps.
@@ -207,7 +254,7 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &Deployed, herd: Option<&Herd>
 /// Covers everything that a run depends on. The pipeline does not contain the databases and the place for outputs of its environment.
 fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
     // Writing these values to memory cannot fail.
-    let mut value = serde_json::to_value(pipeline).unwrap_or_default();
+    let mut value = serde_json::to_value(Pipeline { schedule: None, ..pipeline.clone() }).unwrap_or_default();
     remove_origins(&mut value);
     let places = environment.map(|environment| (&environment.outputs, &environment.connections, &environment.stores));
     let places = serde_json::to_string(&places).unwrap_or_default();
@@ -256,6 +303,9 @@ mod tests {
                     secrets: BTreeMap::new(),
                     resources: None,
                     step_resources: BTreeMap::new(),
+                    interval: None,
+                    schedule: None,
+                    follows: BTreeMap::new(),
                 },
             )
         };

@@ -39,7 +39,9 @@ pub(crate) fn is_outdated(barn: &Barn, run: &Run) -> Result<bool, BarnError> {
 /// Stores that a run has succeeded, unless it is outdated.
 pub(crate) fn prove(barn: &Barn, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
     let key = key(&run.workspace, &run.environment, &run.scenario);
-    let Some(first) = barn.get(&key)? else { return Ok(transaction) };
+    // A run whose interval was done before has tried nothing, and has no record.
+    let has_tried = run.interval.is_empty() || !run.record.is_empty();
+    let Some(first) = barn.get(&key)?.filter(|_| has_tried) else { return Ok(transaction) };
     Ok(if counts(barn, run, &first)? { transaction.require(&key, first.revision).remove(key) } else { transaction })
 }
 
@@ -51,7 +53,8 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
     let unproven = barn.list(&prefix, "", ALL)?.0;
     let queue = if unproven.is_empty() { Vec::new() } else { records::queue(barn)? };
     let waiting = queue.iter().map(|(run, _)| run).filter(|run| run.workspace == *workspace && run.environment == *environment);
-    let waiting: BTreeSet<&str> = waiting.filter(|run| !has_ended(run)).map(|run| run.scenario.as_str()).collect();
+    // A schedule that keeps trying must not hide that nothing succeeds.
+    let waiting: BTreeSet<&str> = waiting.filter(|run| !has_ended(run) && run.due.is_none()).map(|run| run.scenario.as_str()).collect();
     for entry in unproven {
         let scenario = entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned();
         // A run may have succeeded just now.

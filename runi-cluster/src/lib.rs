@@ -35,11 +35,14 @@
 //! metadata    the history of a dataset: runs, contracts and annotations
 //! drift       where the cluster is not as it was declared
 //! runs        the life of a run
+//! backfill    runs for hours, days and months
+//! schedules   start runs when they are due
 //! run_tokens  tell other systems which scenario runs
 //! agents      the agents that are connected
 //! scheduler   chooses an agent for a run
 //! decisions   what the scheduler knew, to repeat its decisions
 //! controller  starts runs
+//! growth      adds and removes machines
 //! tidy        removes what nobody needs any more
 //! ```
 
@@ -50,6 +53,7 @@ mod api;
 mod approvals;
 mod artifacts;
 mod audit;
+mod backfill;
 mod backup;
 mod barn;
 mod catalog;
@@ -63,6 +67,7 @@ mod evidence;
 mod format;
 mod founder;
 mod gitops;
+mod growth;
 mod identity;
 mod leave;
 mod limits;
@@ -78,6 +83,7 @@ mod roles;
 mod run_tokens;
 mod runs;
 mod scheduler;
+mod schedules;
 mod secrets;
 mod server;
 mod tidy;
@@ -88,6 +94,7 @@ pub use backup::restore;
 pub use barn::BarnError;
 pub use format::NewerFormat;
 pub use gitops::Build;
+pub use growth::Growth;
 pub use identity::Identity;
 pub use leave::{is_leaving, leave, occupy};
 pub use machines::{remember_members, store_certificate};
@@ -136,6 +143,8 @@ pub struct Options {
     pub dashboard_hosts: Vec<String>,
     /// How many calls an account may make each second.
     pub max_calls: NonZeroU32,
+    /// `None` if this member adds no machines.
+    pub growth: Option<Growth>,
     /// Creates what checks the SQL of scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
 }
@@ -259,6 +268,10 @@ impl Server {
             machine.write(directory)?;
         }
         tokio::spawn(controller::control(cluster.clone()));
+        tokio::spawn(schedules::follow(cluster.clone()));
+        if let Some(growth) = options.growth.clone() {
+            tokio::spawn(growth::grow(cluster.clone(), growth));
+        }
         Ok(Self { cluster, machine, address, bound, is_new })
     }
 

@@ -95,7 +95,7 @@ impl Machine {
 }
 
 /// A machine as the cluster knows it.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct KnownMachine {
     /// `None` if it only runs scenarios.
     pub member: Option<u64>,
@@ -115,6 +115,9 @@ struct StoredInvitation {
     herds: BTreeSet<String>,
     /// The member that has joined with it. No other one can, because members get the keys of the cluster.
     used_by: Option<String>,
+    /// The only machine that can join with it.
+    #[serde(default)]
+    only_for: Option<String>,
 }
 
 fn invitation_key(secret: &str) -> String {
@@ -231,13 +234,24 @@ pub(crate) fn agent_identity(directory: &Path, machine: &Machine) -> io::Result<
 impl Cluster {
     /// A new invitation for machines.
     pub(crate) async fn invite(&self, only_agent: bool, herds: BTreeSet<String>, by: &str) -> Result<Invitation, BarnError> {
-        let secret = URL_SAFE_NO_PAD.encode(*random::<24>()?);
-        let stored = StoredInvitation { only_agent, herds, used_by: None };
-        let (key, lease) = (invitation_key(&secret), Uuid::new_v4().to_string());
-        let transaction = Transaction::default().put(&key, encode(&stored)?).grant(&lease, SystemTime::now() + VALID, [key]);
+        let (transaction, invitation, _) =
+            self.invitation(&StoredInvitation { only_agent, herds, used_by: None, only_for: None }, VALID)?;
         self.barn.commit(record(transaction, by, "invited machines to join")?).await?;
+        Ok(invitation)
+    }
+
+    /// An invitation for the agent with this name, the transaction that stores it, and its key.
+    pub(crate) fn invite_one(&self, name: &str, valid: Duration) -> Result<(Transaction, Invitation, String), BarnError> {
+        let stored = StoredInvitation { only_agent: true, herds: BTreeSet::new(), used_by: None, only_for: Some(name.to_owned()) };
+        self.invitation(&stored, valid.min(VALID))
+    }
+
+    fn invitation(&self, stored: &StoredInvitation, valid: Duration) -> Result<(Transaction, Invitation, String), BarnError> {
+        let secret = URL_SAFE_NO_PAD.encode(*random::<24>()?);
+        let (key, lease) = (invitation_key(&secret), Uuid::new_v4().to_string());
+        let transaction = Transaction::default().put(&key, encode(stored)?).grant(&lease, SystemTime::now() + valid, [&key]);
         let addresses = self.barn.members().addresses.into_values().collect();
-        Ok(Invitation { addresses, authority: self.authority.certificate.clone(), secret })
+        Ok((transaction, Invitation { addresses, authority: self.authority.certificate.clone(), secret }, key))
     }
 
     pub(crate) async fn end_invitations(&self, by: &str) -> Result<(), BarnError> {
@@ -264,6 +278,9 @@ impl Cluster {
         if slug(&request.name) != request.name || request.name.is_empty() {
             return Err(Status::invalid_argument("the name of a machine has small letters, digits and `-`"));
         }
+        if let Some(name) = invitation.only_for.as_ref().filter(|name| **name != request.name) {
+            return Err(Status::permission_denied(format!("the token is only for the machine `{name}`; use `--name {name}`")));
+        }
         let key = format!("{MACHINES}{}", request.name);
         let known = json::<KnownMachine>(&self.barn, &key).map_err(status)?.map(|(known, _)| known);
         let taken = || {
@@ -286,6 +303,10 @@ impl Cluster {
                 let serial = Uuid::new_v4().to_string();
                 let machine = KnownMachine { member, serial, invitation: attempt, herds: invitation.herds.clone(), is_drained: false };
                 let mut transaction = Transaction::default().require(&key, 0).put(&key, encode(&machine).map_err(status)?);
+                if invitation.only_for.is_some() {
+                    // The cluster may give up on it at this moment.
+                    transaction = transaction.require(&invitation_key, invited);
+                }
                 if member.is_some() {
                     let used = StoredInvitation { used_by: Some(request.name.clone()), ..invitation };
                     transaction = transaction.require(&invitation_key, invited).put(&invitation_key, encode(&used).map_err(status)?);

@@ -10,7 +10,9 @@
 //! | `contracts/DATASET/ID` | a contract that a dataset has had |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
+//! | `ended/RUN` | nothing; there from the end of a run until the schedules have noticed it |
 //! | `fleets/HASH` | what the agents have offered in some rounds |
+//! | `growth` | the machines that the cluster has added by itself |
 //! | `issuer` | the address of the machine that has founded the cluster, as an issuer of tokens for runs |
 //! | `keys` | the fingerprint of the keys that members have on their disks |
 //! | `latest/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the newest run |
@@ -32,6 +34,7 @@
 //! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run that says something about the data |
 //! | `rounds/ID` | the input of the scheduler for some decisions |
 //! | `runs/RUN` | a run |
+//! | `schedules/WORKSPACE/ENVIRONMENT/SCENARIO` | what is due, and whether it is paused |
 //! | `secrets/HERD/NAME` | an encrypted secret |
 //! | `tokens/HASH` | whom a token stands for; has a lease |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
@@ -49,6 +52,9 @@ use uuid::Uuid;
 pub(crate) const PROVIDERS: &str = "providers/";
 pub(crate) const QUEUE: &str = "queue/";
 pub(crate) const RUNS: &str = "runs/";
+pub(crate) const ENDED: &str = "ended/";
+pub(crate) const SCHEDULES: &str = "schedules/";
+pub(crate) const GROWTH: &str = "growth";
 pub(crate) const ROUNDS: &str = "rounds/";
 pub(crate) const FLEETS: &str = "fleets/";
 pub(crate) const SECRETS: &str = "secrets/";
@@ -100,6 +106,10 @@ pub(crate) fn overrides_key(workspace: &str, environment: &str) -> String {
 
 pub(crate) fn repository_key(workspace: &str, environment: &str) -> String {
     format!("{REPOSITORIES}{}/{}", slug(workspace), slug(environment))
+}
+
+pub(crate) fn schedule_prefix(workspace: &str, environment: &str) -> String {
+    format!("{SCHEDULES}{}/{}/", slug(workspace), slug(environment))
 }
 
 pub(crate) fn unproven_prefix(workspace: &str, environment: &str) -> String {
@@ -173,5 +183,9 @@ pub(crate) fn has_ended(run: &Run) -> bool {
 pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
     let queue = format!("{QUEUE}{}", run.id);
     let transaction = transaction.put(run_key(&run.id), run.encode_to_vec());
-    if has_ended(run) { transaction.remove(queue) } else { transaction.put(queue, Vec::new()) }
+    if has_ended(run) {
+        transaction.remove(queue).put(format!("{ENDED}{}", run.id), Vec::new())
+    } else {
+        transaction.put(queue, Vec::new())
+    }
 }

@@ -26,6 +26,11 @@ pub(crate) fn now() -> Option<Timestamp> {
     Some(SystemTime::now().into())
 }
 
+/// Since 1970.
+pub(crate) fn seconds_now() -> i64 {
+    now().unwrap_or_default().seconds
+}
+
 /// New runs of scenarios. Each waits for those whose outputs it reads.
 pub(crate) fn new_runs<'h>(
     ids: impl Iterator<Item = String>,
@@ -37,25 +42,30 @@ pub(crate) fn new_runs<'h>(
     let ids: BTreeMap<&String, String> = scenarios.iter().zip(ids).collect();
     let run = |(name, id): (&&String, &String)| {
         let deployed = deployment.scenarios.get(*name)?;
-        let mut run = Run {
-            id: id.clone(),
-            workspace: deployment.workspace.clone(),
-            environment: deployment.environment.clone(),
-            scenario: (*name).clone(),
-            herd: deployed.herd.clone(),
-            artifact: deployment.artifact.clone(),
-            after: deployed.after.iter().filter_map(|writer| ids.get(writer).cloned()).collect(),
-            started_by: started_by.to_owned(),
-            created: now(),
-            priority: priority(deployed).into(),
-            ..Run::default()
-        };
-        set_limits(&mut run, deployed, herd(&deployed.herd));
-        note(&mut run, format!("started by {started_by}"));
-        change(&mut run, State::Waiting, "waits for an agent");
-        Some(run)
+        let after = deployed.after.iter().filter_map(|writer| ids.get(writer).cloned()).collect();
+        Some(Run { after, ..new_run(id.clone(), deployment, name, deployed, started_by, herd(&deployed.herd)) })
     };
     ids.iter().filter_map(run).collect()
+}
+
+/// A run that waits for no other one. The controller fits its limits to the herd again before it starts.
+pub(crate) fn new_run(id: String, deployment: &Deployment, scenario: &str, deployed: &Deployed, by: &str, herd: Option<&Herd>) -> Run {
+    let mut run = Run {
+        id,
+        workspace: deployment.workspace.clone(),
+        environment: deployment.environment.clone(),
+        scenario: scenario.to_owned(),
+        herd: deployed.herd.clone(),
+        artifact: deployment.artifact.clone(),
+        started_by: by.to_owned(),
+        created: now(),
+        priority: priority(deployed).into(),
+        ..Run::default()
+    };
+    set_limits(&mut run, deployed, herd);
+    note(&mut run, format!("started by {by}"));
+    change(&mut run, State::Waiting, "waits for an agent");
+    run
 }
 
 fn priority(deployed: &Deployed) -> Priority {
@@ -94,6 +104,13 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
     if !message.is_empty() {
         note(run, message);
     }
+}
+
+/// Cancels a run that waits. One that runs ends when its agent has stopped it.
+pub(crate) fn cancel(run: &mut Run, by: &str) {
+    by.clone_into(&mut run.cancelled_by);
+    let reason = format!("cancelled by {by}");
+    if run.state() == State::Waiting { change(run, State::Cancelled, reason) } else { note(run, reason) }
 }
 
 /// What happens to a run whose agent does not run it any more.

@@ -6,7 +6,7 @@
 //! ir             checked scenarios, ready to run       diagnostics    the codes of all problems
 //! record         the results of runs                   sql, probe     the interfaces to the SQL engine and to data
 //! graph          the dependencies between scenarios    interval       hours, days and months
-//! error          texts of errors
+//! error          texts of errors                       schedule       when scenarios run by themselves
 //! ```
 
 pub mod compatibility;
@@ -25,6 +25,7 @@ pub mod pattern;
 pub mod probe;
 pub mod record;
 pub mod scalar;
+pub mod schedule;
 pub mod schema;
 pub mod sql;
 pub mod text;

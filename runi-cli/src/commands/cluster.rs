@@ -163,6 +163,7 @@ impl ClusterCommand {
                     &[false, false, true, true],
                     &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
                 ));
+                super::growth::print(&status.growth.unwrap_or_default(), shell);
             }
             Self::Token(args) if args.revoke => {
                 Cluster::connect()?.call(async |client| client.revoke_join_tokens(RevokeJoinTokensRequest {}).await)?;

@@ -27,6 +27,7 @@ mod explain;
 mod fix;
 mod fmt;
 mod gitops;
+mod growth;
 mod init;
 mod inspect;
 mod keys;
@@ -44,6 +45,7 @@ mod rollback;
 mod run;
 mod runs;
 mod sbom;
+mod schedules;
 mod search;
 mod secret;
 mod secure;
@@ -163,6 +165,18 @@ pub(crate) enum Command {
     Dashboard(dashboard::DashboardArgs),
     /// Run scenarios of the cluster again
     Trigger(trigger::TriggerArgs),
+    /// List when scenarios of the cluster run by themselves, and which are late
+    Schedules(schedules::SchedulesArgs),
+    /// Let schedules start no more runs
+    #[command(
+        after_help = "Runs that have started go on, and `runi trigger` still works.\n\nExamples:\n  runi pause clean-orders\n  runi pause --env prod"
+    )]
+    Pause(schedules::PauseArgs),
+    /// Let paused schedules go on
+    #[command(
+        after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi resume clean-orders"
+    )]
+    Resume(schedules::PauseArgs),
     /// Stop a run of the cluster
     Cancel(cancel::CancelArgs),
     /// Print what a run of the cluster has printed
@@ -239,6 +253,9 @@ impl Command {
             Self::Docs(docs::DocsCommand::Build(args)) => docs::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),
+            Self::Schedules(args) => schedules::exec(args, global, shell),
+            Self::Pause(args) => schedules::pause(args, false, global, shell),
+            Self::Resume(args) => schedules::pause(args, true, global, shell),
             Self::Cancel(args) => cancel::exec(args, global, shell),
             Self::Logs(args) => logs::exec(args, global, shell),
             Self::Why(args) => why::exec(args, global, shell),

@@ -4,6 +4,7 @@ use super::apply::started;
 use crate::cli::Global;
 use crate::cluster::{Cluster, once};
 use crate::error::{CommandError, Exit};
+use crate::intervals::IntervalArgs;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
@@ -11,7 +12,9 @@ use runi_api::v1::StartRunsRequest;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi trigger clean-orders\n  runi trigger --workspace shop --env prod --wait")]
+#[command(
+    after_help = "NAME+ also runs the scenarios that depend on NAME. With `--start`, each interval gets a run of its own.\n\nExamples:\n  runi trigger clean-orders\n  runi trigger load-orders+ --start 2026-01-01 --end 2026-01-31\n  runi trigger --workspace shop --env prod --wait"
+)]
 pub(crate) struct TriggerArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]
@@ -19,6 +22,11 @@ pub(crate) struct TriggerArgs {
     /// Workspace of the scenarios (default: that of the current directory)
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
+    #[command(flatten)]
+    pub intervals: IntervalArgs,
+    /// Also run intervals that are done
+    #[arg(long, requires = "start")]
+    pub again: bool,
     /// Wait until all runs have ended
     #[arg(long)]
     pub wait: bool,
@@ -36,7 +44,8 @@ pub(super) fn target(name: Option<&String>, global: &Global) -> Result<(String, 
 pub(super) fn exec(args: &TriggerArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
-    let request = once(StartRunsRequest { workspace, environment, scenarios: args.scenarios.clone() });
+    let [start, end] = [args.intervals.start, args.intervals.end].map(|time| time.map(|time| time.to_string()).unwrap_or_default());
+    let request = once(StartRunsRequest { workspace, environment, scenarios: args.scenarios.clone(), start, end, again: args.again });
     let answer = cluster.call(async |client| client.start_runs(request()).await)?;
     started(&cluster, &answer.runs, args.wait, shell)
 }

@@ -1,6 +1,7 @@
 //! `runi up`: runs a cluster on this machine, or a member of one.
 
 use super::agent::{MachineArgs, protect_memory, runtime, serve};
+use super::growth::GrowthArgs;
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::login::Login;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The cluster consists of this process. It writes credentials for you, so that `runi apply`, `runi ps` and other commands find it. Without `--data`, scenarios can use the workspace in the current directory.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…"
+    after_help = "The cluster consists of this process. It writes credentials for you, so that `runi apply`, `runi ps` and other commands find it. Without `--data`, scenarios can use the workspace in the current directory.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…\n  runi up --add-command ./add-machine --remove-command ./remove-machine --max-added 10"
 )]
 pub(crate) struct UpArgs {
     /// Address for other programs and machines
@@ -37,6 +38,8 @@ pub(crate) struct UpArgs {
     pub max_calls: NonZeroU32,
     #[command(flatten)]
     pub machine: MachineArgs,
+    #[command(flatten)]
+    pub growth: GrowthArgs,
 }
 
 impl From<BarnError> for CommandError {
@@ -54,6 +57,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
         return Err(CommandError::usage(format!("`{}` stands for all addresses of this machine", args.listen))
             .hint("`--address HOST` says under which one other machines reach it"));
     }
+    let growth = args.growth.growth()?;
     let machine = &args.machine;
     let directory = machine.own.directory(global)?;
     let mut data = machine.data.clone();
@@ -74,6 +78,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             issuer: args.issuer.as_ref().map(|issuer| issuer.trim_end_matches('/').to_owned()),
             dashboard_hosts: args.dashboard_hosts.clone(),
             max_calls: args.max_calls,
+            growth,
             engine: workspace::engine,
         };
         let server = Server::start(&options).await?;

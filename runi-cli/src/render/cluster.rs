@@ -18,6 +18,11 @@ fn age(time: Option<prost_types::Timestamp>) -> String {
     runi_model::text::age(time.and_then(|time| time.elapsed().ok()).unwrap_or(Duration::ZERO).as_secs())
 }
 
+/// The scenario of a run, and its interval if it names one.
+fn title(run: &Run) -> String {
+    format!("{} {}", run.scenario, run.interval).trim_end().to_owned()
+}
+
 /// Why a run is in its state, unless this is obvious.
 fn reason(run: &Run) -> String {
     match run.state() {
@@ -75,7 +80,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
 }
 
 pub(crate) fn runs(runs: &[Run]) -> String {
-    let row = |run: &Run| vec![run.id.clone(), run.scenario.clone(), state(run), run.agent.clone(), age(run.created), reason(run)];
+    let row = |run: &Run| vec![run.id.clone(), title(run), state(run), run.agent.clone(), age(run.created), reason(run)];
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
     table(&["run", "scenario", "state", "agent", "age", "why"], &[], &rows)
 }
@@ -86,6 +91,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
         let (color, sign, note) = match action.kind() {
             Kind::Add => (32, '+', "new"),
             Kind::Change => (33, '~', "changed"),
+            Kind::Reschedule => (33, '~', "another schedule, does not run"),
             Kind::Remove => (31, '-', "not declared any more"),
             Kind::Heal => (35, '!', "no run of this version has succeeded"),
             Kind::Run | Kind::Unspecified => (36, '>', "reads what another one writes anew"),
@@ -118,5 +124,5 @@ pub(crate) fn print_state(run: &Run, shell: &Shell) {
     let reason = reason(run);
     let reason = if reason.is_empty() { reason } else { format!(": {reason}") };
     let agent = if run.agent.is_empty() { String::new() } else { format!(" on `{}`", run.agent) };
-    shell.status(tone, word, &format!("`{}`{agent}{reason}", run.scenario));
+    shell.status(tone, word, &format!("`{}`{agent}{reason}", title(run)));
 }

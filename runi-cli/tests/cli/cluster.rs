@@ -14,6 +14,8 @@ mod ends;
 #[cfg(target_os = "linux")]
 mod gate;
 mod gitops;
+#[cfg(target_os = "linux")]
+mod growth;
 mod leaving;
 #[cfg(target_os = "linux")]
 mod linearizable;
@@ -29,6 +31,8 @@ mod roles;
 mod runs;
 #[cfg(target_os = "linux")]
 mod sandbox;
+#[cfg(target_os = "linux")]
+mod schedules;
 #[cfg(target_os = "linux")]
 mod secrets;
 #[cfg(target_os = "linux")]

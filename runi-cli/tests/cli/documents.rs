@@ -54,7 +54,7 @@ fn run(space: &Space, command: &str) -> CommandResult {
 
 #[test]
 fn every_command_for_clusters_exists() {
-    let guide = ["docs/cluster.md", "docs/gitops.md", "docs/evidence.md"].map(document).concat();
+    let guide = ["docs/cluster.md", "docs/schedules.md", "docs/growing.md", "docs/gitops.md", "docs/evidence.md"].map(document).concat();
     let commands: Vec<&str> = fences(&guide, "sh").into_iter().flatten().collect();
     assert!(commands.len() > 12, "{commands:?}");
     let space = Space::empty();

@@ -46,6 +46,9 @@ const OF_CLUSTERS: &[&str] = &[
     "approve",
     "config",
     "evidence",
+    "schedules",
+    "pause",
+    "resume",
 ];
 
 pub fn needs_cluster(example: &str) -> bool {

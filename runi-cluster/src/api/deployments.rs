@@ -248,8 +248,9 @@ impl ClusterService {
             Consent::Given(transaction, demands) => (transaction, demands),
             Consent::Missing(reason) => return Ok(Applied::Waiting(reason)),
         };
+        let running = plan.actions.iter().filter(|action| action.kind() != Kind::Reschedule);
         let affected: BTreeSet<String> =
-            plan.actions.iter().map(|action| action.scenario.clone()).filter(|name| wanted.scenarios.contains_key(name)).collect();
+            running.map(|action| action.scenario.clone()).filter(|name| wanted.scenarios.contains_key(name)).collect();
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
         let runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
         let deployment = deployment_key(&wanted.workspace, &wanted.environment);
@@ -363,6 +364,7 @@ impl ClusterService {
             disk_full: full.contains(&id),
         };
         Ok(Response::new(api::Status {
+            growth: if caller.is_admin { crate::growth::describe(&self.0.barn).map_err(status)? } else { None },
             caller: caller.name,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             members: members.addresses.clone().into_iter().map(member).collect(),

@@ -13,6 +13,7 @@ mod pages;
 mod people;
 mod repositories;
 mod runs;
+mod schedules;
 mod secrets;
 mod tokens;
 

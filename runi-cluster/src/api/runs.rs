@@ -6,12 +6,13 @@ use super::{Answer, IDEMPOTENCY_KEY, caller};
 use crate::access::Caller;
 use crate::artifacts::blocking;
 use crate::audit::{only, record_for};
+use crate::backfill::Backfill;
 use crate::barn::{Event, Transaction};
 use crate::cluster::{encode, status};
 use crate::decisions::replay;
 use crate::deployment::Deployment;
 use crate::records::{self, deployment_key, has_ended, json, latest_key, log_prefix, put_run};
-use crate::runs::{change, new_runs, note};
+use crate::runs::{cancel, new_runs, seconds_now};
 use crate::tidy::DAY;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -118,7 +119,8 @@ impl ClusterService {
     pub(super) async fn trigger(&self, request: Request<api::StartRunsRequest>) -> Answer<api::StartRunsResponse> {
         let caller = caller(&request)?;
         let key = Repeatable::of(&request, &caller);
-        let api::StartRunsRequest { workspace, environment, scenarios } = request.into_inner();
+        let api::StartRunsRequest { workspace, environment, scenarios, start, end, again } = request.into_inner();
+        let backfill = Backfill::of(&start, &end, again).map_err(Status::invalid_argument)?;
         let environment = or_default(environment);
         self.0.barn.catch_up().await.map_err(status)?;
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
@@ -128,15 +130,19 @@ impl ClusterService {
         let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
         let (deployment, revision) =
             found.ok_or_else(|| Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`")))?;
-        if let Some(unknown) = scenarios.iter().find(|name| !deployment.scenarios.contains_key(*name)) {
+        let named = || scenarios.iter().map(|name| name.strip_suffix('+').unwrap_or(name));
+        if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
             let visible =
                 deployment.scenarios.iter().filter(|(_, known)| self.can(&caller, Permission::ReadRuns, &known.herd).unwrap_or(false));
             let near = nearest(unknown, visible.map(|(name, _)| name.as_str()));
             let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
             return Err(Status::not_found(format!("`{workspace}` has no scenario `{unknown}`{near}")));
         }
-        let chosen: BTreeSet<String> =
-            if scenarios.is_empty() { deployment.scenarios.keys().cloned().collect() } else { scenarios.into_iter().collect() };
+        let mut chosen = deployment.with_readers(scenarios.iter().filter_map(|name| name.strip_suffix('+')).map(str::to_owned).collect());
+        chosen.extend(named().map(str::to_owned));
+        if scenarios.is_empty() {
+            chosen.extend(deployment.scenarios.keys().cloned());
+        }
         let herds: BTreeSet<&String> = chosen.iter().filter_map(|name| Some(&deployment.scenarios.get(name)?.herd)).collect();
         let mut declared = BTreeMap::new();
         for &herd in &herds {
@@ -146,11 +152,15 @@ impl ClusterService {
             }
         }
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
-        let runs = new_runs(ids, &deployment, &chosen, &caller.name, &|herd| declared.get(herd));
+        let runs = match &backfill {
+            Some(backfill) => backfill.runs(ids, &deployment, &chosen, &caller.name, seconds_now()).map_err(Status::invalid_argument)?,
+            None => new_runs(ids, &deployment, &chosen, &caller.name, &|herd| declared.get(herd)),
+        };
+        let during = backfill.map(|backfill| format!(" {backfill}")).unwrap_or_default();
         let action = |herd: Option<&String>| {
             let own = runs.iter().filter(|run| herd.is_none_or(|herd| *herd == run.herd));
-            let names: Vec<&str> = own.map(|run| run.scenario.as_str()).collect();
-            format!("started {} of `{workspace}` in `{environment}`", names.join(", "))
+            let names: BTreeSet<&str> = own.map(|run| run.scenario.as_str()).collect();
+            format!("started {} of `{workspace}` in `{environment}`{during}", Vec::from_iter(names).join(", "))
         };
         // A herd must not learn which scenarios the others have.
         let readers = herds.iter().map(|herd| ((*herd).clone(), (herds.len() > 1).then(|| action(Some(herd))))).collect();
@@ -272,13 +282,7 @@ impl ClusterService {
                 return Ok(Response::new(run));
             }
             self.0.require(&caller, Permission::CancelRuns, &run.herd).await?;
-            run.cancelled_by.clone_from(&caller.name);
-            let reason = format!("cancelled by {}", caller.name);
-            if run.state() == State::Waiting {
-                change(&mut run, State::Cancelled, reason)
-            } else {
-                note(&mut run, reason)
-            }
+            cancel(&mut run, &caller.name);
             let transaction = put_run(Transaction::default().require(records::run_key(&run.id), revision), &run);
             let action = format!("cancelled the run {id} of `{}`", run.scenario);
             let transaction = record_for(only(&run.herd), transaction, &caller.name, action).map_err(status)?;

@@ -26,7 +26,7 @@ impl Amount {
         Self(self.0.saturating_sub(less.0), self.1.saturating_sub(less.1))
     }
 
-    fn fits_in(self, room: Self) -> bool {
+    pub(crate) fn fits_in(self, room: Self) -> bool {
         self.0 <= room.0 && self.1 <= room.1
     }
 }
@@ -156,6 +156,11 @@ impl Load {
         };
         self.count(request, Some(at));
         Ok(node)
+    }
+
+    /// Whether its herd may start a run. If not, another machine would not help.
+    pub(crate) fn is_within_quotas(&self, request: &Request) -> bool {
+        self.herds.get(&request.herd).is_none_or(|share| share.check_quotas(request).is_ok())
     }
 
     /// Says of each agent whether it could take a run. Those that come closest are first.

@@ -312,6 +312,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         herd: None,
         labels: Vec::new(),
         environment: String::new(),
+        schedule: None,
         retry: None,
         timeout: None,
         resources: None,

@@ -6,7 +6,7 @@ use super::sql::{SqlContext, Views};
 use super::{Comparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
 use runi_lang::ast::{Action, Scenario, Source, Spanned, StepBody, StepUse, Window};
-use runi_model::compatibility::rules::{V026, V027, V028, W003, W004, W005, W010, W011, W012, W013, W014, W015, W016, W018, W019};
+use runi_model::compatibility::rules::{V026, V027, V028, W003, W004, W005, W010, W011, W012, W013, W014, W015, W016, W018, W019, W020};
 use runi_model::ir::{Node, NodeKind, Pipeline};
 use runi_model::scalar::Duration;
 use runi_model::schema::Schema;
@@ -19,6 +19,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     sources(cx, old, new);
     window(cx, old.window.as_ref(), new.window.as_ref());
     interval(cx, old, new);
+    schedule(cx, old, new);
     steps(cx, old, new);
     checks(cx, old, new);
     let matched = sinks::compare(cx, old, new);
@@ -124,6 +125,15 @@ fn interval(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
         let message = format!("the interval is now {}, was {}", code_or_unset(unit(new)), code_or_unset(unit(old)));
         let range = |scenario: &Scenario| scenario.interval.as_ref().map(|interval| interval.range);
         cx.report(&W014, "", message, range(old), range(new));
+    }
+}
+
+fn schedule(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+    let text = |scenario: &Scenario| scenario.schedule.as_ref().map(|schedule| schedule.value.to_string());
+    if text(old) != text(new) {
+        let message = format!("the schedule is now {}, was {}", code_or_unset(text(new)), code_or_unset(text(old)));
+        let range = |scenario: &Scenario| scenario.schedule.as_ref().map(|schedule| schedule.range);
+        cx.report(&W020, "", message, range(old), range(new));
     }
 }
 

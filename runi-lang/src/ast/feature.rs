@@ -7,6 +7,7 @@ use runi_model::interval::IntervalUnit;
 use runi_model::ir::{AlertEvent, Resources, Retry};
 use runi_model::name::{self, SinkArgs};
 use runi_model::scalar::{Duration, Percent};
+use runi_model::schedule::Schedule;
 
 /// SQL text and its range. The text is a copy of the file's bytes, so that offsets in the text are offsets in the range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -68,6 +69,8 @@ pub struct Scenario {
     pub window: Option<Window>,
     /// `@interval(day)`.
     pub interval: Option<Spanned<IntervalUnit>>,
+    /// `@schedule("0 6 * * *", zone=Europe/Paris)`.
+    pub schedule: Option<Spanned<Schedule>>,
     /// `@retry(times=3, backoff=30s)`.
     pub retry: Option<Spanned<Retry>>,
     /// `@timeout(1h)`.

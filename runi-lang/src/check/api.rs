@@ -165,6 +165,8 @@ pub struct ScenarioFacts {
     pub contracts: Vec<String>,
     /// Whether its herd denies inference.
     pub(crate) denies_inference: bool,
+    /// Whether it has `@schedule(after=inputs)`.
+    pub(crate) follows_inputs: bool,
     /// Its other tags, such as `@nightly`.
     pub labels: Vec<String>,
     /// `@module(layer=)`.

@@ -25,6 +25,7 @@ use runi_model::diagnostics::privacy::bad_min_group;
 use runi_model::diagnostics::{contracts, types};
 use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Origin, QueryNode, Resources, RowsNode, SourceNode};
 use runi_model::name::slug;
+use runi_model::schedule::Trigger;
 use runi_model::sql::{Bindings, ColumnRef, Dependence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,6 +98,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let facts = ScenarioFacts {
             slug: slug.clone(),
             name: scenario.name.value.clone(),
+            follows_inputs: scenario.schedule.as_ref().is_some_and(|schedule| schedule.value.trigger == Trigger::Inputs),
             labels: scenario.labels.iter().map(text).collect(),
             layer: scenario.module.layer.as_ref().map(text),
             domain: scenario.module.domain.as_ref().map(text),

@@ -12,6 +12,7 @@ mod field;
 mod legacy;
 mod scenario;
 mod scenario_tags;
+mod schedule;
 mod sql;
 mod step;
 mod types;

@@ -124,6 +124,10 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             Some(first) => cx.duplicate(tag.name_range, "`@interval`", first.range),
             None => scenario.interval = read::interval(cx, tag),
         },
+        "schedule" => match &scenario.schedule {
+            Some(first) => cx.duplicate(tag.name_range, "`@schedule`", first.range),
+            None => scenario.schedule = super::schedule::schedule(cx, tag),
+        },
         "retry" => match &scenario.retry {
             Some(first) => cx.duplicate(tag.name_range, "`@retry`", first.range),
             None => scenario.retry = read::retry(cx, tag),

@@ -47,6 +47,7 @@ const TAGS: &[(&str, &[TagPlace], TagForm)] = &[
     ("assert", &[TagPlace::Scenario], TagForm::Body),
     ("alert", &[TagPlace::Scenario], TagForm::Args),
     ("interval", &[TagPlace::Scenario], TagForm::Args),
+    ("schedule", &[TagPlace::Scenario], TagForm::Args),
     ("retry", &[TagPlace::Scenario], TagForm::Args),
     ("timeout", &[TagPlace::Scenario], TagForm::Args),
     ("resources", &[TagPlace::Scenario, TagPlace::Step], TagForm::Args),

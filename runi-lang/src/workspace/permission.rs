@@ -34,12 +34,15 @@ pub enum Permission {
     /// Also overrides.
     #[serde(rename = "approve:plans")]
     ApprovePlans,
+    /// Also to resume them.
+    #[serde(rename = "pause:schedules")]
+    PauseSchedules,
 }
 
 /// The words that stand for several permissions. Each permission is in one of them.
 const GROUPS: [(&str, &[Permission]); 4] = [
     ("read", Permission::READ),
-    ("run", &[Permission::StartRuns, Permission::CancelRuns]),
+    ("run", &[Permission::StartRuns, Permission::CancelRuns, Permission::PauseSchedules]),
     (
         "approve",
         &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ApprovePlans, Permission::ReadAudit, Permission::WriteAnnotations],
@@ -78,7 +81,15 @@ impl Permission {
     /// Whether these permissions give this one. Whoever works with runs has to find them.
     #[must_use]
     pub fn follows_from(self, given: &BTreeSet<Self>) -> bool {
-        let with_runs = [Self::ReadLogs, Self::StartRuns, Self::CancelRuns, Self::ApplyScenarios, Self::ApplyHerd, Self::ApprovePlans];
+        let with_runs = [
+            Self::ReadLogs,
+            Self::StartRuns,
+            Self::CancelRuns,
+            Self::PauseSchedules,
+            Self::ApplyScenarios,
+            Self::ApplyHerd,
+            Self::ApprovePlans,
+        ];
         given.contains(&self) || (self == Self::ReadRuns && with_runs.iter().any(|other| given.contains(other)))
     }
 
@@ -102,6 +113,7 @@ impl Permission {
             Self::ReadAudit => ("read:audit", "read the audit log"),
             Self::StartRuns => ("start:runs", "start runs"),
             Self::CancelRuns => ("cancel:runs", "cancel runs"),
+            Self::PauseSchedules => ("pause:schedules", "pause and resume schedules"),
             Self::ApplyScenarios => ("apply:scenarios", "apply scenarios"),
             Self::ApplyHerd => ("apply:herd", "change the settings"),
             Self::ApprovePlans => ("approve:plans", "approve changes"),

@@ -12,6 +12,7 @@ use super::{Environment, Workspace};
 use crate::check::{Requirement, RequirementKind, ScenarioFacts, check_across_scenarios, check_ends};
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostics::cluster::no_writer;
 use runi_model::diagnostics::{nearest, workspace as problems};
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents, trim_path};
 use runi_model::graph::Graph;
@@ -33,7 +34,7 @@ impl Workspace {
         self.herd_clashes(&mut found);
         self.rebinds(&mut found);
         let scenarios: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
-        cycles(&scenarios, &mut found);
+        dependencies(&scenarios, &mut found);
         let denies_inference = manifest.denies_inference;
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         found.extend(check_across_scenarios(&scenarios, &|name| self.index.contract(name), &links, denies_inference));
@@ -122,10 +123,17 @@ impl Workspace {
     }
 }
 
-fn cycles(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
-    for cycle in Graph::new(scenarios.iter().map(|(_, facts)| (facts.inputs(), facts.outputs()))).cycles() {
+/// Reports scenarios that wait for each other, or for a writer that does not exist.
+fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
+    let graph = Graph::new(scenarios.iter().map(|(_, facts)| (facts.inputs(), facts.outputs())));
+    let place = |(path, facts): &(&str, &ScenarioFacts)| Place::item(*path, format!("Scenario/{}", facts.name));
+    // A scenario with errors may be the writer.
+    if scenarios.iter().all(|(_, facts)| facts.is_valid) {
+        let alone = scenarios.iter().enumerate().filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
+        found.extend(alone.map(|(_, scenario)| no_writer(place(scenario), &scenario.1.slug)));
+    }
+    for cycle in graph.cycles() {
         let members: Vec<&(&str, &ScenarioFacts)> = cycle.iter().filter_map(|node| scenarios.get(*node)).collect();
-        let place = |(path, facts): &(&str, &ScenarioFacts)| Place::item(*path, format!("Scenario/{}", facts.name));
         let Some((first, others)) = members.split_first() else { continue };
         let names: Vec<String> = members.iter().map(|(_, facts)| facts.slug.clone()).collect();
         let others = others.iter().map(|member| (place(member), member.1.slug.clone())).collect();

@@ -1,8 +1,47 @@
-//! Errors of clusters.
+//! Errors of clusters, and of the schedules that they follow.
+
+use super::suggest::{did_you_mean, suggest_name};
+use crate::diagnostic::{Applicability, Diagnostic, Place};
 
 codes! {
     /// Too few members have room on their disks to store a change.
     READ_ONLY = "E1301", "cluster-read-only", Error;
     /// A later version of Runi has written the files of a machine, a backup, or a message.
     NEWER_FORMAT = "E1302", "newer-cluster-format", Error;
+    BAD_CRON = "E1310", "bad-cron", Error;
+    /// A cron pattern that no time fits, such as the 30th of February.
+    NEVER_DUE = "E1311", "never-due", Error;
+    UNKNOWN_ZONE = "E1312", "unknown-zone", Error;
+    /// `after=inputs` on a scenario that reads nothing that another one writes.
+    NO_WRITER = "E1313", "no-writer", Error;
+}
+
+#[must_use]
+pub fn bad_cron(place: Place, reason: &str) -> Diagnostic {
+    Diagnostic::new(&BAD_CRON, place, format!("this is not a cron pattern: {reason}"))
+        .with_help("write the minute, the hour, the day of the month, the month and the day of the week, such as `\"30 6 * * MON-FRI\"`")
+}
+
+#[must_use]
+pub fn never_due(place: Place, pattern: &str) -> Diagnostic {
+    Diagnostic::new(&NEVER_DUE, place, format!("no time fits `{pattern}`, so the scenario would never run"))
+        .with_help("choose a day that the month has; `L` stands for its last day")
+}
+
+/// `known` has the names of all zones.
+#[must_use]
+pub fn unknown_zone(place: Place, name: &str, known: &[String]) -> Diagnostic {
+    let unknown = Diagnostic::new(&UNKNOWN_ZONE, place, format!("unknown time zone `{name}`"));
+    let city = |zone: &str| zone.rsplit('/').next().unwrap_or_default().replace(' ', "_").to_lowercase();
+    match known.iter().find(|zone| city(zone) == city(name)) {
+        Some(zone) => did_you_mean(unknown, zone, Applicability::Unsafe),
+        None => suggest_name(unknown, name, known, "write a name of the IANA database, such as `Europe/Paris` or `UTC`"),
+    }
+}
+
+#[must_use]
+pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
+    Diagnostic::new(&NO_WRITER, place, format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"))
+        .with_note("a cluster only notices what the scenarios of the same workspace publish")
+        .with_help("let it look for new data regularly, such as with `@schedule(\"*/15 * * * *\")`")
 }

@@ -25,6 +25,7 @@ use crate::contract::{Contract, Mask, OnFail};
 use crate::document::DocumentVersion;
 use crate::interval::IntervalUnit;
 use crate::scalar::{Duration, Percent};
+use crate::schedule::Schedule;
 use crate::schema::Schema;
 use crate::sql::{Bindings, Certainty, ColumnRef, Influence};
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,9 @@ pub struct Pipeline {
     /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`] replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
+    /// When a cluster runs it by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Schedule>,
     /// What happens if a run fails for a reason that may go away.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
@@ -139,6 +143,7 @@ impl Pipeline {
             environment: environment.into(),
             variables: Bindings::new(),
             interval: None,
+            schedule: None,
             retry: None,
             timeout: None,
             resources: None,

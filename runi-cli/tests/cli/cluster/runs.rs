@@ -267,7 +267,8 @@ fn a_repeated_request_starts_nothing_twice() {
     cluster.text(root, &["apply", "--wait"]);
     let start = |environment: &str| {
         let environment = environment.to_owned();
-        let mut request = Request::new(StartRunsRequest { workspace: "my-workspace".to_owned(), environment, scenarios: Vec::new() });
+        let mut request =
+            Request::new(StartRunsRequest { workspace: "my-workspace".to_owned(), environment, ..StartRunsRequest::default() });
         request.metadata_mut().insert("idempotency-key", "once".parse().unwrap());
         request
     };

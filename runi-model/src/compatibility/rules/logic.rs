@@ -94,4 +94,9 @@ family! {
     /// or not at all. Its result stays the same.
     W019 "scenario-regrouped": Compatible, Compatible, "the layer, the domain or the tags of a scenario changed",
         bump: Patch;
+
+    /// The same rows arrive earlier, later or not by themselves any more, so tell those who wait for them. `runi apply` does not
+    /// run the scenario for this change, and no table gets its rows again.
+    W020 "schedule-changed": Review, Compatible, "`@schedule` was added, removed or changed",
+        bump: Patch;
 }

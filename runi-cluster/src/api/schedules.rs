@@ -1,0 +1,93 @@
+//! Schedules: how they are doing, and pauses.
+
+use super::deployments::or_default;
+use super::people::ClusterService;
+use super::{Answer, caller};
+use crate::audit::record_for;
+use crate::barn::Transaction;
+use crate::cluster::{encode, status};
+use crate::deployment::Deployment;
+use crate::records::{ALL, DEPLOYMENTS, deployment_key, from_json, json, schedule_prefix};
+use crate::runs::seconds_now;
+use crate::schedules::{State, describe};
+use runi_api::v1 as api;
+use runi_lang::workspace::Permission;
+use runi_model::diagnostics::nearest;
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::{Request, Response, Status};
+
+impl ClusterService {
+    pub(super) async fn schedules(&self, request: Request<api::ListSchedulesRequest>) -> Answer<api::ListSchedulesResponse> {
+        let caller = caller(&request)?;
+        let workspace = request.into_inner().workspace;
+        let barn = &self.0.barn;
+        barn.catch_up().await.map_err(status)?;
+        let mut schedules = Vec::new();
+        for deployment in barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0.iter().map(from_json::<Deployment>) {
+            let deployment = deployment.map_err(status)?;
+            if workspace.is_empty() || deployment.workspace == workspace {
+                schedules.extend(describe(barn, &deployment, seconds_now()).map_err(status)?);
+            }
+        }
+        for herd in schedules.iter().map(|schedule| schedule.herd.clone()).collect::<BTreeSet<_>>() {
+            if !self.can(&caller, Permission::ReadRuns, &herd)? {
+                schedules.retain(|schedule| schedule.herd != herd);
+            }
+        }
+        Ok(Response::new(api::ListSchedulesResponse { schedules }))
+    }
+
+    pub(super) async fn pause(&self, request: Request<api::PauseSchedulesRequest>) -> Answer<api::PauseSchedulesResponse> {
+        let caller = caller(&request)?;
+        let api::PauseSchedulesRequest { workspace, environment, scenarios, resume } = request.into_inner();
+        let (environment, barn) = (or_default(environment), &self.0.barn);
+        let key = deployment_key(&workspace, &environment);
+        // The leader may change the state of a schedule at the same time.
+        loop {
+            barn.catch_up().await.map_err(status)?;
+            let missing = || Status::not_found(format!("`{workspace}` has no schedule in `{environment}` that you may see"));
+            let (deployment, revision) = json::<Deployment>(barn, &key).map_err(status)?.ok_or_else(missing)?;
+            let mut chosen = BTreeMap::new();
+            for (name, deployed) in &deployment.scenarios {
+                if let Some(schedule) = &deployed.schedule
+                    && self.can(&caller, Permission::ReadRuns, &deployed.herd)?
+                {
+                    chosen.insert(name, (deployed, schedule));
+                }
+            }
+            if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
+                let near = nearest(unknown, chosen.keys().copied());
+                let next = near.map_or_else(|| "`runi schedules` lists them".to_owned(), |near| format!("did you mean `{near}`?"));
+                return Err(Status::not_found(format!("`{workspace}` has no scenario `{unknown}` with a schedule; {next}")));
+            }
+            if chosen.is_empty() {
+                return Err(missing());
+            }
+            chosen.retain(|name, _| scenarios.is_empty() || scenarios.contains(name));
+            let mut transaction = Transaction::default().require(&key, revision);
+            let mut changed: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+            for (name, (deployed, schedule)) in &chosen {
+                self.0.require(&caller, Permission::PauseSchedules, &deployed.herd).await?;
+                let key = format!("{}{name}", schedule_prefix(&workspace, &environment));
+                let known = json::<State>(barn, &key).map_err(status)?;
+                let (mut state, revision) = known.unwrap_or_else(|| (State::new(schedule, deployed.interval, seconds_now()), 0));
+                if state.paused_by.is_some() == resume {
+                    state.paused_by = (!resume).then(|| caller.name.clone());
+                    transaction = transaction.require(&key, revision).put(key, encode(&state).map_err(status)?);
+                    changed.entry(&deployed.herd).or_default().push(name);
+                }
+            }
+            let verb = if resume { "resumed" } else { "paused" };
+            let action = |names: &[&str]| format!("{verb} {} of `{workspace}` in `{environment}`", names.join(", "));
+            // A herd must not learn which scenarios the others have.
+            let readers = changed.iter().map(|(herd, names)| ((*herd).clone(), Some(action(names)))).collect();
+            let all: Vec<&str> = changed.into_values().flatten().collect();
+            let transaction = record_for(readers, transaction, &caller.name, action(&all)).map_err(status)?;
+            if all.is_empty() || barn.commit(transaction).await.map_err(status)?.committed {
+                let mut schedules = describe(barn, &deployment, seconds_now()).map_err(status)?;
+                schedules.retain(|schedule| chosen.contains_key(&schedule.scenario));
+                return Ok(Response::new(api::PauseSchedulesResponse { schedules }));
+            }
+        }
+    }
+}

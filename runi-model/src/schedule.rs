@@ -1,0 +1,160 @@
+//! When a cluster runs a scenario by itself. All times are in seconds since 1970.
+
+use crate::scalar::Duration;
+use chrono::{DateTime, TimeZone};
+use chrono_tz::Tz;
+use croner::errors::CronError;
+use croner::parser::{CronParser, FixedTimeRule, Seconds};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// `@schedule(…)`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub trigger: Trigger,
+    /// A time that was missed longer ago than this does not run any more.
+    pub catch_up: Duration,
+    pub overlap: Overlap,
+    /// How long after its time a run has to have succeeded.
+    pub late: Duration,
+}
+
+impl Schedule {
+    pub const CATCH_UP: Duration = Duration { ms: 30 * 86_400_000 };
+    pub const LATE: Duration = Duration { ms: 3_600_000 };
+
+    /// A schedule with the default options.
+    #[must_use]
+    pub fn new(trigger: Trigger) -> Self {
+        Self { trigger, catch_up: Self::CATCH_UP, overlap: Overlap::Wait, late: Self::LATE }
+    }
+}
+
+/// The arguments of the tag, without those that have their default.
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.trigger {
+            Trigger::Cron { pattern, zone } if zone == Trigger::ZONE => write!(f, "\"{pattern}\"")?,
+            Trigger::Cron { pattern, zone } => write!(f, "\"{pattern}\", zone={zone}")?,
+            Trigger::Inputs => f.write_str("after=inputs")?,
+        }
+        if self.catch_up != Self::CATCH_UP {
+            write!(f, ", catch_up={}", self.catch_up)?;
+        }
+        if self.overlap != Overlap::Wait {
+            write!(f, ", overlap={}", self.overlap.as_str())?;
+        }
+        if self.late != Self::LATE {
+            write!(f, ", late={}", self.late)?;
+        }
+        Ok(())
+    }
+}
+
+/// What makes a run due.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Trigger {
+    /// The clock of a time zone shows a time that fits the pattern.
+    Cron { pattern: String, zone: String },
+    /// Another scenario has published what this one reads.
+    Inputs,
+}
+
+impl Trigger {
+    /// The default zone. That of the machine would make the same text mean different times.
+    pub const ZONE: &str = "UTC";
+
+    /// `None` without a pattern, or if this version of Runi cannot read it.
+    #[must_use]
+    pub fn times(&self) -> Option<Times> {
+        match self {
+            Self::Cron { pattern, zone } => Times::new(pattern, zone.parse().ok()?).ok(),
+            Self::Inputs => None,
+        }
+    }
+}
+
+/// What happens to a time that is due while the run of an earlier one has not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Overlap {
+    /// It runs afterwards, together with all others that are due by then.
+    Wait,
+    Skip,
+    /// The earlier run is cancelled.
+    Cancel,
+}
+
+impl Overlap {
+    pub const ALL: [Self; 3] = [Self::Wait, Self::Skip, Self::Cancel];
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Wait => "wait",
+            Self::Skip => "skip",
+            Self::Cancel => "cancel",
+        }
+    }
+}
+
+/// The times of a cron pattern in a zone.
+///
+/// When summer time skips or repeats an hour, a pattern with fixed minutes and hours has each of its times once: at the end of the gap, or in
+/// the first pass. Other patterns follow the clock.
+#[derive(Debug, Clone)]
+pub struct Times {
+    cron: croner::Cron,
+    zone: Tz,
+}
+
+impl Times {
+    /// # Errors
+    /// What is wrong with the pattern, as a phrase.
+    pub fn new(pattern: &str, zone: Tz) -> Result<Self, String> {
+        let fields = pattern.split_whitespace().count();
+        if fields != 5 && !(fields == 1 && pattern.trim_start().starts_with('@')) {
+            return Err(format!("it needs 5 fields, and has {fields}"));
+        }
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
+        let parse = |pattern: &str| parser.build().parse(pattern);
+        let wrong_field = || {
+            let is_wrong = |(at, field): &(usize, &str)| {
+                let alone: Vec<&str> = (0..FIELDS.len()).map(|other| if other == *at { *field } else { "*" }).collect();
+                parse(&alone.join(" ")).is_err()
+            };
+            let (at, field) = pattern.split_whitespace().enumerate().find(is_wrong).filter(|_| fields > 1)?;
+            Some(format!("`{field}` is not valid for {}", FIELDS.get(at)?))
+        };
+        // The library does not say which field is wrong.
+        let explain = |_: CronError| {
+            wrong_field().unwrap_or_else(|| "the names are `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`".to_owned())
+        };
+        Ok(Self { cron: parse(pattern).map_err(explain)?, zone })
+    }
+
+    /// The first time after this one.
+    #[must_use]
+    pub fn after(&self, time: i64) -> Option<i64> {
+        Some(self.cron.find_next_occurrence(&self.local(time)?, false).ok()?.timestamp())
+    }
+
+    /// The last time that is not after this one.
+    #[must_use]
+    pub fn until(&self, time: i64) -> Option<i64> {
+        Some(self.cron.find_previous_occurrence(&self.local(time)?, true).ok()?.timestamp())
+    }
+
+    fn local(&self, time: i64) -> Option<DateTime<Tz>> {
+        self.zone.timestamp_opt(time, 0).single()
+    }
+}
+
+const FIELDS: [&str; 5] = [
+    "the minute (0 to 59)",
+    "the hour (0 to 23)",
+    "the day of the month (1 to 31)",
+    "the month (1 to 12, or JAN to DEC)",
+    "the day of the week (0 to 7, or SUN to SAT)",
+];
