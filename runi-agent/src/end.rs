@@ -2,13 +2,18 @@
 
 use crate::limits::Groups;
 use crate::slice::{NOT_ISOLATED, SIGNALLED};
+use runi_api::v1::SliceUsage;
 use runi_api::v1::run::State;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
+use runi_model::record::RunRecord;
+use runi_telemetry::Cause;
+use serde::Deserialize;
 use serde_json::Value;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 /// The maximum size of a record that the cluster stores, in bytes.
-const MAX_RECORD: usize = 1 << 20;
+pub(crate) const MAX_RECORD: usize = 1 << 20;
 /// The exit code of Runi for problems in the workspace or its data.
 const PROBLEMS: i32 = 1;
 /// The exit code of Runi after a signal that asks it to stop.
@@ -18,6 +23,12 @@ const INTERRUPTED: i32 = 130;
 pub(crate) struct End {
     pub state: State,
     pub reason: String,
+    pub cause: Cause,
+    /// What the run has reported, even if it is too large for the cluster.
+    pub reported: Option<RunRecord>,
+    pub duration: Duration,
+    /// That of its own slice.
+    pub usage: Option<SliceUsage>,
     /// As JSON. Empty if the run did not come so far, or if it is too large.
     pub record: String,
     /// Whether the run has failed because the slice of a step had ended.
@@ -26,24 +37,34 @@ pub(crate) struct End {
 
 impl End {
     pub(crate) fn failed(reason: String) -> Self {
-        Self { state: State::Failed, reason, record: String::new(), has_lost_a_step: false }
+        Self {
+            state: State::Failed,
+            reason,
+            cause: Cause::Error,
+            reported: None,
+            duration: Duration::ZERO,
+            usage: None,
+            record: String::new(),
+            has_lost_a_step: false,
+        }
     }
 
     /// `output` is what the run has reported, and `memory` is its limit in bytes.
     pub(crate) fn of(status: ExitStatus, output: &str, last_error: &str, was_cancelled: bool, groups: &Groups, memory: u64) -> Self {
         let output: Value = serde_json::from_str(output).unwrap_or_default();
         let record = output.pointer("/runs").and_then(Value::as_array).and_then(|runs| runs.last());
-        let (state, reason) = match exit_code(status) {
-            0 => (State::Succeeded, String::new()),
+        let reported = record.and_then(|record| RunRecord::deserialize(record).ok());
+        let (state, (cause, reason)) = match exit_code(status) {
+            0 => (State::Succeeded, (Cause::Success, String::new())),
             _ if groups.ran_out_of_memory() => {
-                (State::Failed, format!("it needs more memory than the {} MB that it may use", memory >> 20))
+                (State::Failed, (Cause::Memory, format!("it needs more memory than the {} MB that it may use", memory >> 20)))
             }
-            _ if was_cancelled => (State::Cancelled, "cancelled".to_owned()),
-            code => (State::Failed, failure(code, record, last_error, groups)),
+            _ if was_cancelled => (State::Cancelled, (Cause::Cancelled, "cancelled".to_owned())),
+            code => (State::Failed, failure(code, record, reported.as_ref(), last_error, groups)),
         };
         let has_lost_a_step = state == State::Failed && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record.map(Value::to_string).filter(|record| record.len() <= MAX_RECORD).unwrap_or_default();
-        Self { state, reason, record, has_lost_a_step }
+        Self { state, reason, cause, reported, duration: Duration::ZERO, usage: None, record, has_lost_a_step }
     }
 }
 
@@ -56,27 +77,29 @@ fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or(-1)
 }
 
-fn failure(code: i32, record: Option<&Value>, last_error: &str, groups: &Groups) -> String {
+fn failure(code: i32, record: Option<&Value>, reported: Option<&RunRecord>, last_error: &str, groups: &Groups) -> (Cause, String) {
     if code == INTERRUPTED {
-        return "a signal on its machine has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned();
+        return (Cause::Signal, "a signal on its machine has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned());
     }
     if code > SIGNALLED {
-        return format!("the signal {} has killed it", signal_name(code - SIGNALLED));
+        return (Cause::Signal, format!("the signal {} has killed it", signal_name(code - SIGNALLED)));
     }
     // A run can go on without a thread that was refused, and then find problems in its data.
     if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
-        return format!("it needs more threads than the {limit} that it may use, or than its machine has left");
+        return (Cause::Threads, format!("it needs more threads than the {limit} that it may use, or than its machine has left"));
     }
     if code == i32::from(NOT_ISOLATED) {
-        return format!("the agent cannot isolate it: {last_error}");
+        return (Cause::Error, format!("the agent cannot isolate it: {last_error}"));
     }
-    match record.and_then(recorded_failure).unwrap_or_else(|| last_error.to_owned()) {
+    let reason = match record.and_then(recorded_failure).unwrap_or_else(|| last_error.to_owned()) {
         error if error.is_empty() => format!("it ended with the exit code {code}"),
         error if error.contains("Network is unreachable") => {
             format!("{error}; the herd has no network, which `network` in `[isolation]` changes")
         }
         error => error,
-    }
+    };
+    // A command can fail after its run has succeeded.
+    (reported.map(Cause::of).filter(|cause| *cause != Cause::Success).unwrap_or(Cause::Error), reason)
 }
 
 /// The error of a run, such as a timeout, or the first check that does not hold.

@@ -6,6 +6,7 @@
 //! steps      the slices of steps with `@resources`
 //! build      builds and tests a commit for the member on this machine
 //! end        why a run has ended
+//! usage      measures what a slice has used
 //! places     which files of the machine a scenario can use
 //! relay      the way from a slice to the hosts that its herd lists
 //! limits     control groups, which limit memory, CPU and threads
@@ -26,6 +27,7 @@ mod relay;
 mod run;
 pub mod slice;
 mod steps;
+mod usage;
 
 pub use agent::{Agent, Connections, Options};
 pub use limits::allow_many_files;

@@ -31,6 +31,12 @@ impl FromStr for DataDirectory {
     }
 }
 
+/// Those of the herd itself come first. Relative paths start at the first one.
+pub(crate) fn directories_of<'d>(herd: &str, directories: &'d [DataDirectory]) -> Vec<&'d Path> {
+    let own = directories.iter().filter(|directory| directory.herd.as_deref() == Some(herd));
+    own.chain(directories.iter().filter(|directory| directory.herd.is_none())).map(|directory| directory.path.as_path()).collect()
+}
+
 /// The files of a scenario.
 #[derive(Debug)]
 pub(crate) struct Places {
@@ -45,10 +51,7 @@ impl Places {
     /// Says what the operator has to do if the agent has no directory for the scenario.
     pub(crate) fn of(pipeline: &Pipeline, run: &Run, outputs: &str, directories: &[DataDirectory]) -> Result<Self, String> {
         let herd = run.herd.as_str();
-        // Directories of the herd itself come first.
-        let own = directories.iter().filter(|directory| directory.herd.as_deref() == Some(herd));
-        let allowed: Vec<&Path> =
-            own.chain(directories.iter().filter(|directory| directory.herd.is_none())).map(|directory| directory.path.as_path()).collect();
+        let allowed = directories_of(herd, directories);
         let start = |path: &Path| format!("start the agent with `--data {herd}={}`", path.display());
         let Some(root) = allowed.first() else {
             return Err(format!("the agent has no data directory for the herd `{herd}`; {}", start(Path::new("DIR"))));

@@ -1,19 +1,21 @@
 //! Runs one scenario in a slice, sends what it prints, and reports how it ended.
 
 use crate::agent::{Agent, is_transient};
-use crate::end::End;
-use crate::places::Places;
+use crate::end::{End, MAX_RECORD};
+use crate::places::{Places, directories_of};
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
 use crate::steps::Steps;
-use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start};
+use crate::usage;
+use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start, Usage};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
+use runi_telemetry::{OwnPlace, Work};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::sync::watch;
@@ -43,13 +45,30 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
     let attempt = Attempt { run: run.id.clone(), number: run.attempt };
     let archive = agent.options.directory.join("artifacts").join(format!("{}.tar", name(&run)));
     let mut steps = Steps::default();
-    let mut end = execute(agent, start, &run, &archive, &mut steps, cancelled).await.unwrap_or_else(End::failed);
+    let own = Some(OwnPlace { path: start.outputs.clone(), environment: run.environment.clone() }).filter(|own| !own.path.is_empty());
+    let fetched = fetch(agent, &run, &archive).await;
+    let executed = match &fetched {
+        Ok(pipeline) => execute(agent, start, &run, pipeline, &archive, &mut steps, cancelled).await,
+        Err(reason) => Err(reason.clone()),
+    };
+    let mut end = executed.unwrap_or_else(End::failed);
     if end.has_lost_a_step {
-        end.reason = steps.lost().await.unwrap_or(end.reason);
+        (end.cause, end.reason) = steps.lost().await.unwrap_or((end.cause, end.reason));
     }
-    steps.stop().await;
+    let slices = end.usage.into_iter().chain(steps.stop().await).collect();
+    let usage = Usage { duration_ms: end.duration.as_millis() as u64, cause: end.cause.as_str().to_owned(), slices, ..Usage::default() };
+    let root = directories_of(&run.herd, &agent.options.data).first().map(|root| root.to_path_buf()).unwrap_or_default();
+    let work =
+        fetched.map(|pipeline| Work::of(&pipeline, &runi_telemetry::Places { root, own }, end.reported.as_ref()).to_json(MAX_RECORD));
     let _ = tokio::fs::remove_file(&archive).await;
-    let report = ReportEndRequest { attempt: Some(attempt), state: end.state.into(), reason: end.reason, record: end.record };
+    let report = ReportEndRequest {
+        attempt: Some(attempt),
+        state: end.state.into(),
+        reason: end.reason,
+        record: end.record,
+        usage: Some(usage),
+        work: work.unwrap_or_default(),
+    };
     let mut wait = LOG_INTERVAL;
     while let Err(error) = agent.call(async |client| client.report_end(report.clone()).await).await {
         // Another agent has the run now, or the answer to the last report was lost.
@@ -67,13 +86,14 @@ async fn execute(
     agent: &Agent,
     start: Start,
     run: &Run,
+    pipeline: &Pipeline,
     archive: &Path,
     steps: &mut Steps,
     cancelled: watch::Receiver<bool>,
 ) -> Result<End, String> {
     end_of_interval(run, cancelled.clone()).await;
-    let pipeline = fetch(agent, run, archive).await?;
-    let places = Places::of(&pipeline, run, &start.outputs, &agent.options.data)?;
+    let begin = Instant::now();
+    let places = Places::of(pipeline, run, &start.outputs, &agent.options.data)?;
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") && !run.steps.is_empty() {
         steps.start(agent, run, &places.spills(run)?).await?;
@@ -102,12 +122,15 @@ async fn execute(
         }
         output
     };
-    let (status, output, last_error) = tokio::join!(wait(&mut child, cancelled.clone()), output, send_log(agent, run, stderr));
+    // The log may wait for the cluster much longer, and nobody pays for this time.
+    let measured = async { (wait(&mut child, cancelled.clone()).await, begin.elapsed(), child.wait().await) };
+    let ((cpu, duration, status), output, last_error) = tokio::join!(measured, output, send_log(agent, run, stderr));
     // Without its input, the run ends.
     drop(stdin);
     let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
     let was_cancelled = *cancelled.borrow();
-    Ok(End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory))
+    let usage = Some(usage::measure("", &groups, cpu));
+    Ok(End { usage, duration, ..End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory) })
 }
 
 /// A run refuses an interval that has not ended by its own clock. At midnight, the leader may be a moment ahead.
@@ -240,18 +263,18 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
     }
 }
 
-/// Waits for the end. A cancelled run is asked to stop, and later killed.
-async fn wait(child: &mut Child, mut cancelled: watch::Receiver<bool>) -> std::io::Result<ExitStatus> {
+/// Waits for the end, and returns the CPU time in milliseconds. A cancelled run is asked to stop, and later killed.
+async fn wait(child: &mut Child, mut cancelled: watch::Receiver<bool>) -> Option<u64> {
     tokio::select! {
-        status = child.wait() => return status,
+        cpu = usage::ended(child) => return cpu,
         Ok(_) = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
     }
     stop(child, false);
-    match tokio::time::timeout(GRACE, child.wait()).await {
-        Ok(status) => status,
+    match tokio::time::timeout(GRACE, usage::ended(child)).await {
+        Ok(cpu) => cpu,
         Err(_) => {
             stop(child, true);
-            child.wait().await
+            usage::ended(child).await
         }
     }
 }

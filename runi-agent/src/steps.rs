@@ -8,7 +8,9 @@ use crate::end::End;
 use crate::limits::Groups;
 use crate::run::{name, socket_path, spawn};
 use crate::slice::{Mount, SPILLS, Slice};
-use runi_api::v1::{Resources, Run};
+use crate::usage;
+use runi_api::v1::{Resources, Run, SliceUsage};
+use runi_telemetry::Cause;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -73,7 +75,7 @@ impl Steps {
     }
 
     /// Why the slice of a step has ended early. `None` if all are still there.
-    pub(crate) async fn lost(&mut self) -> Option<String> {
+    pub(crate) async fn lost(&mut self) -> Option<(Cause, String)> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < NOTICE {
             for step in &mut self.0 {
@@ -82,27 +84,30 @@ impl Steps {
                 let _ = step.child.stderr.take()?.take(MAX_ERROR).read_to_string(&mut printed).await;
                 let last_error = printed.lines().rfind(|line| line.starts_with("error")).unwrap_or(printed.trim());
                 let end = End::of(status, "", last_error, false, &step.groups, step.limits.memory);
-                return Some(format!("its step `{}` has failed: {}", step.name, end.reason));
+                return Some((end.cause, format!("its step `{}` has failed: {}", step.name, end.reason)));
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         None
     }
 
-    /// Ends all slices, and removes what they had.
-    pub(crate) async fn stop(self) {
-        let close = |Step { socket, child, input, groups, .. }| {
+    /// Ends all slices, and removes what they had. Returns what they have used.
+    pub(crate) async fn stop(self) -> Vec<SliceUsage> {
+        let close = |Step { name, socket, child, input, groups, .. }| {
             drop(input);
             // A paused process would not notice it.
             #[cfg(unix)]
             crate::run::signal(&child, rustix::process::Signal::CONT);
-            (socket, child, groups)
+            (name, socket, child, groups)
         };
-        for (socket, mut child, groups) in self.0.into_iter().map(close).collect::<Vec<_>>() {
+        let mut used = Vec::new();
+        for (name, socket, mut child, groups) in self.0.into_iter().map(close).collect::<Vec<_>>() {
+            used.push(usage::measure(&name, &groups, usage::ended(&mut child).await));
             let _ = child.wait().await;
             drop(groups);
             let _ = std::fs::remove_file(socket);
         }
+        used
     }
 }
 

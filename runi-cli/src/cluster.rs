@@ -241,13 +241,16 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
     }
 }
 
-/// A request that starts runs only once, even if it is repeated.
+/// A request that starts runs only once, even if it is repeated. They join the trace that `TRACEPARENT` names.
 pub(crate) fn once<T: Clone>(message: T) -> impl Fn() -> Request<T> {
     let key = uuid::Uuid::new_v4().to_string();
     move || {
         let mut request = Request::new(message.clone());
         if let Ok(key) = key.parse() {
             request.metadata_mut().insert("idempotency-key", key);
+        }
+        if let Some(parent) = std::env::var("TRACEPARENT").ok().and_then(|parent| parent.parse().ok()) {
+            request.metadata_mut().insert("traceparent", parent);
         }
         request
     }

@@ -20,6 +20,7 @@ mod render;
 mod shell;
 mod slice;
 mod tables;
+mod telemetry;
 mod workspace;
 
 use clap::Parser;

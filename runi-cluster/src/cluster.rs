@@ -8,12 +8,14 @@ use crate::drift;
 use crate::identity::{Authority, Identity};
 use crate::logins::ProviderKeys;
 use crate::metadata;
+use crate::metrics::Rounds;
 use crate::records::{has_ended, put_run, run_key};
 use crate::run_tokens::Issuer;
 use crate::vault::Vault;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
 use runi_model::sql::SqlEngine;
+use runi_telemetry::{Telemetry, Work};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -33,6 +35,8 @@ pub(crate) struct Cluster {
     pub run_tokens: Arc<Issuer>,
     /// Creates what checks the SQL of scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
+    pub telemetry: Arc<Telemetry>,
+    pub rounds: Arc<Rounds>,
     pub leader: Arc<Mutex<ToLeader>>,
     pub provider_keys: Arc<ProviderKeys>,
     pub catalogs: Arc<Catalogs>,
@@ -72,8 +76,13 @@ impl Cluster {
         })
     }
 
-    /// Stores a run, unless it has changed since it was read.
+    /// Stores a run, unless it has changed since it was read, or another run changes the same sums at the same time.
     pub(crate) async fn save(&self, run: &Run, revision: u64) -> Result<bool, BarnError> {
+        self.save_work(run, revision, Work::default()).await
+    }
+
+    /// The same with what its agent has reported.
+    pub(crate) async fn save_work(&self, run: &Run, revision: u64, work: Work) -> Result<bool, BarnError> {
         let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
         if has_ended(run) {
             let summary = runi_catalog::summarize(run);
@@ -82,7 +91,7 @@ impl Cluster {
                 transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, &summary)?;
             }
         }
-        Ok(self.barn.commit(transaction).await?.committed)
+        self.commit_run(transaction, run, work).await
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::audit::{only, record_for};
 use crate::backfill;
 use crate::barn::{BarnError, Transaction};
+use crate::budgets::{self, budgets};
 use crate::cluster::Cluster;
 use crate::decisions::Round;
 use crate::deployment::Deployment;
@@ -17,6 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Members, Order, Run, order};
 use runi_lang::workspace::herd::{Herd, Network};
+use runi_telemetry::Work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -52,14 +54,17 @@ pub(crate) async fn control(cluster: Cluster) {
         is_due |= cluster.barn.changes(seen, records::QUEUE).is_none_or(|changes| !changes.is_empty());
         seen = revision;
         if cluster.barn.leads() {
-            let leads_since = *leads_since.get_or_insert_with(Instant::now);
+            let leads_since = *leads_since.get_or_insert_with(|| {
+                cluster.telemetry.note(cluster.identity.name(), "this member leads the cluster now");
+                Instant::now()
+            });
             let members = cluster.barn.members().addresses;
             if members != known {
                 known = members;
                 let order = order::Order::Members(Members { addresses: known.values().cloned().collect() });
                 cluster.agents.send_to_all(&Order { order: Some(order) });
             }
-            if is_due && let Err(error) = round(&cluster, leads_since.elapsed() < RECONNECT).await {
+            if is_due && let Err(error) = cluster.rounds.timed(round(&cluster, leads_since.elapsed() < RECONNECT)).await {
                 tracing::warn!(%error, "cannot start runs");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -91,6 +96,7 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
     for name in queue.iter().map(|(run, _)| &run.herd).collect::<BTreeSet<_>>() {
         herds.extend(cluster.herd(name)?.map(|stored| (name.clone(), stored.herd)));
     }
+    let budgets = budgets(&cluster.barn, herds.values())?;
     let running = || queue.iter().map(|(run, _)| run).filter(|run| run.state() == State::Running);
     let nodes = cluster.agents.nodes(&cluster.drained()?, &cluster.full_machines()?);
     let mut load = Load::new(&nodes, herds.values(), running());
@@ -161,6 +167,10 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
                 continue;
             }
         }
+        if let Some(reason) = budgets.get(&run.herd).and_then(budgets::stop) {
+            explanations.extend(explained(run, revision, reason));
+            continue;
+        }
         let herd = herds.get(&run.herd);
         // Otherwise, small runs would keep a large one with a higher priority out for ever.
         if let Some(first) = first_waiting.get(&run.herd).filter(|first| rank(first) > rank(&run)) {
@@ -186,6 +196,9 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             }
             Ok(node) => {
                 round.add(request);
+                if let Some(warning) = budgets.get(&run.herd).and_then(budgets::warning) {
+                    note(&mut run, warning);
+                }
                 run.agent.clone_from(&node.name);
                 if let Some(deployment) = deployment.filter(|_| !run.interval.is_empty()) {
                     run.artifact.clone_from(&deployment.artifact);
@@ -289,7 +302,7 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         let action = format!("got {} for the run {} of `{}`", names.join(", "), run.id, run.scenario);
         transaction = record_for(only(&run.herd), transaction, &agent, action)?;
     }
-    if !cluster.barn.commit(transaction).await?.committed {
+    if !cluster.commit_run(transaction, &run, Work::default()).await? {
         return Ok(());
     }
     let key = cluster.vault.file_key(&run.herd).to_vec().into();

@@ -37,6 +37,10 @@
 //! runs        the life of a run
 //! backfill    runs for hours, days and months
 //! schedules   start runs when they are due
+//! usage       counts what runs have used, and tells receivers of telemetry
+//! metrics     what Prometheus reads
+//! cost        what was used on each day, and its prices
+//! budgets     what herds may spend
 //! run_tokens  tell other systems which scenario runs
 //! agents      the agents that are connected
 //! scheduler   chooses an agent for a run
@@ -56,9 +60,11 @@ mod audit;
 mod backfill;
 mod backup;
 mod barn;
+mod budgets;
 mod catalog;
 mod cluster;
 mod controller;
+mod cost;
 mod dashboard;
 mod decisions;
 mod deployment;
@@ -74,6 +80,7 @@ mod limits;
 mod logins;
 mod machines;
 mod metadata;
+mod metrics;
 mod oidc;
 mod overrides;
 mod records;
@@ -88,6 +95,7 @@ mod secrets;
 mod server;
 mod tidy;
 mod tokens;
+mod usage;
 mod vault;
 
 pub use backup::restore;
@@ -109,6 +117,7 @@ use machines::{KnownMachine, Machine};
 use run_tokens::Issuer;
 use runi_api::Invitation;
 use runi_model::sql::SqlEngine;
+use runi_telemetry::Telemetry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -147,6 +156,8 @@ pub struct Options {
     pub growth: Option<Growth>,
     /// Creates what checks the SQL of scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
+    /// Gets the starts and ends of runs while this member leads.
+    pub telemetry: Arc<Telemetry>,
 }
 
 impl Options {
@@ -231,6 +242,8 @@ impl Server {
             identity,
             run_tokens: Arc::new(run_tokens),
             engine: options.engine,
+            telemetry: Arc::clone(&options.telemetry),
+            rounds: Arc::default(),
             leader: Arc::default(),
             provider_keys: Arc::default(),
             catalogs: Arc::default(),

@@ -26,6 +26,7 @@
 //! | `overrides/WORKSPACE/ENVIRONMENT` | other values for variables and limits |
 //! | `policy` | which signatures count, as in `Runi.toml` |
 //! | `proposals/ID` | a change that waits for approvals; has a lease |
+//! | `prices` | what CPU time, memory and bytes cost, and since when |
 //! | `providers/ISSUER` | an identity provider that is trusted |
 //! | `queue/RUN` | nothing; there for each run that has not ended |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
@@ -36,8 +37,11 @@
 //! | `runs/RUN` | a run |
 //! | `schedules/WORKSPACE/ENVIRONMENT/SCENARIO` | what is due, and whether it is paused |
 //! | `secrets/HERD/NAME` | an encrypted secret |
+//! | `spent/MONTH/HERD/DAY/PART` | a part of what a herd has used on a day, for its budget |
 //! | `tokens/HASH` | whom a token stands for; has a lease |
+//! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
+//! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | what a scenario has used on a day |
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use prost::Message;

@@ -8,11 +8,13 @@
 //! ```
 
 use crate::deployment::{Deployed, Deployment, set_limits};
+use crate::usage::end_attempt;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
-use runi_api::v1::{Event, Priority, Run};
+use runi_api::v1::{Event, Priority, Run, Usage};
 use runi_lang::workspace::herd::Herd;
 use runi_model::ir;
+use runi_telemetry::Cause;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -115,6 +117,7 @@ pub(crate) fn cancel(run: &mut Run, by: &str) {
 
 /// What happens to a run whose agent does not run it any more.
 pub(crate) fn lose(run: &mut Run, why: &str) {
+    end_attempt(run, Usage { cause: Cause::Lost.as_str().to_owned(), ..Usage::default() });
     match run.cancelled_by.is_empty() {
         false => change(run, State::Cancelled, format!("cancelled by {}", run.cancelled_by)),
         true if run.attempt >= MAX_ATTEMPTS => change(run, State::Failed, format!("{why}, for the {MAX_ATTEMPTS}th time")),

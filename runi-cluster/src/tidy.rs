@@ -3,9 +3,9 @@
 use crate::artifacts::StoredArtifact;
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
-use crate::decisions;
 use crate::deployment::Deployment;
 use crate::records::{ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, from_json, has_ended, log_prefix, message, queue, run_key};
+use crate::{cost, decisions, metrics};
 use runi_api::v1::Run;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,8 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     // No round goes on meanwhile, because the same task does both.
     unused.extend(decisions::unused(barn, &rounds)?);
     unused.extend(crate::metadata::unused(barn, now)?);
+    unused.extend(cost::unused(barn)?);
+    unused.extend(metrics::unused(barn)?);
     let mut releases: BTreeMap<String, usize> = BTreeMap::new();
     let mut used: BTreeSet<String> = BTreeSet::new();
     // The newest ones come first.

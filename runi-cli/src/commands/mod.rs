@@ -18,6 +18,7 @@ mod compile;
 mod completions;
 mod config;
 mod contract;
+mod cost;
 mod dashboard;
 mod decrypt;
 mod diff;
@@ -163,6 +164,8 @@ pub(crate) enum Command {
     Annotate(annotate::AnnotateArgs),
     /// Show datasets, runs and lineage of the cluster in a browser
     Dashboard(dashboard::DashboardArgs),
+    /// Show what the runs of the cluster have used, and what this costs
+    Cost(cost::CostArgs),
     /// Run scenarios of the cluster again
     Trigger(trigger::TriggerArgs),
     /// List when scenarios of the cluster run by themselves, and which are late
@@ -252,6 +255,7 @@ impl Command {
             Self::Dashboard(args) => dashboard::exec(args, shell),
             Self::Docs(docs::DocsCommand::Build(args)) => docs::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
+            Self::Cost(args) => cost::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),
             Self::Schedules(args) => schedules::exec(args, global, shell),
             Self::Pause(args) => schedules::pause(args, false, global, shell),

@@ -11,6 +11,7 @@ use crate::progress::ProgressThread;
 use crate::render::run::to_text;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone, write_stderr};
+use crate::telemetry::Exports;
 use crate::workspace;
 use clap::Args;
 use runi_diff::Request;
@@ -131,7 +132,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     }
     let (workspace, mut selected) = workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
     if !selected.is_ready() {
-        send_alerts(&selected, &root, shell);
+        send_alerts(&selected, &root, &mut Exports::new(&workspace, &root, &selected.pipelines, shell), shell);
         return Ok(workspace::exit_of_errors(&selected.errors));
     }
     if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
@@ -156,15 +157,18 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.jobs = usize::from(args.jobs);
     let mut schedule = Schedule::new(&selected.pipelines, &options);
     let pipelines = schedule.missing(&args.intervals, comparison::now(), shell)?;
+    let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
     let mut progress_thread = None;
     let mut not_run = 0;
     let summary = run_all(&pipelines, &options, args.keep_going, &mut |event| match event {
         Event::Started { pipeline, progress } => {
             schedule.start(pipeline);
+            exports.started(pipeline, progress);
             progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
         }
         Event::Finished(outcome) => {
             progress_thread = None;
+            exports.finished(&outcome.record);
             print_outcome(outcome, is_json, shell);
             if let Err(error) = schedule.note(&outcome.record) {
                 shell.error(&(&error).into());
@@ -243,12 +247,13 @@ fn added_again(name: &str, pipelines: &[Pipeline], completed: &[String]) -> Resu
 }
 
 /// Sends the alerts of scenarios that cannot run because a file or a secret is missing.
-fn send_alerts(selected: &Runnable, root: &Path, shell: &Shell) {
+fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shell: &Shell) {
     for pipeline in &selected.pipelines {
         let reasons = selected.missing_requirements(pipeline);
         if reasons.is_empty() {
             continue;
         }
+        exports.not_started(pipeline);
         for alert in send_not_started(pipeline, &reasons, root) {
             if let Some(error) = alert.error {
                 shell.status(Tone::Warn, "Alert", &format!("could not be sent to `{}`: {error}", alert.target));

@@ -6,12 +6,13 @@ use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::login::Login;
 use crate::shell::{Shell, Tone};
-use crate::workspace;
+use crate::{telemetry, workspace};
 use clap::Args;
 use runi_agent::{Agent, DataDirectory, allow_many_files};
 use runi_cluster::{BarnError, Build, Server, occupy};
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
+use runi_telemetry::Telemetry;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -68,6 +69,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
     protect_memory()?;
     allow_many_files();
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
     runtime()?.block_on(async {
         let options = runi_cluster::Options {
             directory: directory.clone(),
@@ -80,6 +82,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             max_calls: args.max_calls,
             growth,
             engine: workspace::engine,
+            telemetry: Arc::clone(&exports),
         };
         let server = Server::start(&options).await?;
         if server.is_founder() {
@@ -99,12 +102,14 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             served = serve(agent, &directory, shell) => served?,
             () = check_login(&server, shell) => {}
             () = report_disk(&server, shell) => {}
+            () = telemetry::report_drops(&exports, shell) => {}
             failure = server.failure() => {
                 let error = CommandError::environment(format!("this member cannot go on: {failure}"));
                 return Err(error.hint(format!("make sure that `{}` has free space, and start it again", directory.display())));
             }
         }
         server.stop().await;
+        telemetry::close(&exports, shell);
         Ok(Exit::Ok)
     })
 }

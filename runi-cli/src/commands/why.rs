@@ -3,7 +3,7 @@
 use crate::cli::Global;
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
-use crate::render::cluster::{state, time};
+use crate::render::cluster::{state, time, usage};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use clap::Args;
@@ -41,6 +41,7 @@ pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exi
             shell.status(Tone::Warn, "Differs", &format!("with the same input, this version of Runi decides: {}", decision.outcome));
         }
     }
+    run.usage.iter().filter_map(usage).for_each(|used| shell.status(Tone::Note, "Used", &used));
     shell.status(Tone::Note, "State", &format!("`{}` {}", run.scenario, state(&run)));
     Ok(Exit::Ok)
 }

@@ -1,10 +1,10 @@
 //! Runs and scenarios of a cluster as text.
 
-use super::text::{plural, table};
+use super::text::{bytes, duration, plural, table};
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{Dataset, DatasetDetails, Demand, Plan, Run, RunSummary, Scenario};
+use runi_api::v1::{Dataset, DatasetDetails, Demand, Plan, Run, RunSummary, Scenario, SliceUsage, Usage};
 use std::time::{Duration, SystemTime};
 
 /// Such as `running`.
@@ -105,6 +105,15 @@ pub(crate) fn plan(plan: &Plan) -> String {
     let demand =
         |demand: &Demand| format!("\x1b[33m?\x1b[0m herd `{}` demands {}\n", demand.herd, plural(demand.required.into(), "approval"));
     plan.actions.iter().map(line).chain(overrides).chain(plan.demands.iter().map(demand)).collect()
+}
+
+/// What an attempt has used. `None` if nobody has measured it.
+pub(crate) fn usage(usage: &Usage) -> Option<String> {
+    let sum = |amount: fn(&SliceUsage) -> u64| usage.slices.iter().map(amount).reduce(u64::saturating_add);
+    let mut parts = vec![format!("{} of CPU time", duration(sum(|slice| slice.cpu_ms)?))];
+    parts.extend(sum(|slice| slice.peak_memory).filter(|peak| *peak > 0).map(|peak| format!("up to {} of memory", bytes(peak))));
+    parts.extend(sum(|slice| slice.throttled_ms).filter(|time| *time > 0).map(|time| format!("throttled for {}", duration(time))));
+    Some(format!("attempt {} took {}: {}", usage.attempt, duration(usage.duration_ms), parts.join(", ")))
 }
 
 /// A time in seconds.

@@ -3,6 +3,7 @@
 pub(crate) mod catalog;
 pub(crate) mod ci;
 pub(crate) mod cluster;
+pub(crate) mod cost;
 pub(crate) mod diagnostic;
 pub(crate) mod diff;
 pub(crate) mod dot;

@@ -14,10 +14,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runi-interop", &["runi-model", "runi-lang", "runi-engine"]),
     ("runi-test", &["runi-model", "runi-state", "runi-lang", "runi-engine"]),
     ("runi-sbom", &["runi-model", "runi-state", "runi-lang"]),
+    ("runi-telemetry", &["runi-model"]),
     ("runi-api", &[]),
     ("runi-catalog", &["runi-model", "runi-state", "runi-api"]),
-    ("runi-cluster", &["runi-model", "runi-state", "runi-lang", "runi-sbom", "runi-api", "runi-catalog"]),
-    ("runi-agent", &["runi-model", "runi-state", "runi-sbom", "runi-api"]),
+    ("runi-cluster", &["runi-model", "runi-state", "runi-lang", "runi-sbom", "runi-telemetry", "runi-api", "runi-catalog"]),
+    ("runi-agent", &["runi-model", "runi-state", "runi-sbom", "runi-telemetry", "runi-api"]),
     (
         "runi-cli",
         &[
@@ -29,6 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "runi-interop",
             "runi-test",
             "runi-sbom",
+            "runi-telemetry",
             "runi-api",
             "runi-catalog",
             "runi-cluster",

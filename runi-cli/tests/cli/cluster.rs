@@ -39,6 +39,8 @@ mod secrets;
 mod steps;
 mod tokens;
 mod upgrades;
+#[cfg(target_os = "linux")]
+mod usage;
 
 use crate::support::Space;
 use runi_api::Credentials;

@@ -49,6 +49,7 @@ const OF_CLUSTERS: &[&str] = &[
     "schedules",
     "pause",
     "resume",
+    "cost",
 ];
 
 pub fn needs_cluster(example: &str) -> bool {

@@ -53,6 +53,7 @@ mod source_reads;
 mod strangers;
 mod support;
 mod tables;
+mod telemetry;
 mod trades;
 mod trust;
 mod variables;

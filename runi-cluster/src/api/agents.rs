@@ -5,11 +5,13 @@ use crate::barn::{Entry, Transaction};
 use crate::cluster::{Cluster, status};
 use crate::records::{self, log_prefix};
 use crate::runs::{change, lose};
+use crate::usage::end_attempt;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Order, Run, order};
+use runi_telemetry::{Cause, Work};
 use std::collections::BTreeSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -81,6 +83,7 @@ impl api::agents_server::Agents for AgentsService {
         let members = order::Order::Members(api::Members { addresses: cluster.barn.members().addresses.into_values().collect() });
         let first = futures::stream::iter([Ok(Order { order: Some(members) })].into_iter().chain(cancelled));
         let orders = first.chain(ReceiverStream::new(cluster.agents.connect(offer)));
+        cluster.telemetry.note(&name, "an agent has connected");
         Ok(Response::new(orders.boxed()))
     }
 
@@ -128,8 +131,9 @@ impl api::agents_server::Agents for AgentsService {
 
     async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record } = request.into_inner();
-        if record.len() > MAX_RECORD {
+        let api::ReportEndRequest { attempt, state, reason, record, usage, work } = request.into_inner();
+        let usage = usage.unwrap_or_default();
+        if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
         }
         let reason: String = reason.chars().take(MAX_REASON).collect();
@@ -137,15 +141,25 @@ impl api::agents_server::Agents for AgentsService {
         if !matches!(state, State::Succeeded | State::Failed | State::Cancelled) {
             return Err(Status::invalid_argument("a run ends as succeeded, failed or cancelled"));
         }
+        // An agent of an earlier version reports neither of them.
+        let work: Work = serde_json::from_str(&work).unwrap_or_default();
         loop {
             let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
             run.record.clone_from(&record);
-            if state == State::Cancelled && run.cancelled_by.is_empty() {
+            let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
+            let cause = match state {
+                State::Succeeded => Cause::Success,
+                State::Cancelled if was_stopped => Cause::Lost,
+                State::Cancelled => Cause::Cancelled,
+                _ => Cause::named(&usage.cause),
+            };
+            end_attempt(&mut run, api::Usage { cause: cause.as_str().to_owned(), ..usage.clone() });
+            if was_stopped {
                 lose(&mut run, &format!("the agent `{name}` was stopped"));
             } else {
                 change(&mut run, state, reason.clone());
             }
-            if self.0.save(&run, revision).await.map_err(status)? {
+            if self.0.save_work(&run, revision, work.clone()).await.map_err(status)? {
                 attempt.iter().for_each(|attempt| self.0.agents.forget(&name, attempt));
                 return Ok(Response::new(api::Acknowledged {}));
             }

@@ -3,7 +3,7 @@
 use super::approvals::change;
 use super::people::ClusterService;
 use super::runs::Repeatable;
-use super::{Answer, caller};
+use super::{Answer, caller, traceparent};
 use crate::access::Caller;
 use crate::approvals::{Consent, record_approved};
 use crate::artifacts::blocking;
@@ -205,6 +205,7 @@ impl ClusterService {
     pub(super) async fn apply_plan(&self, request: Request<api::ApplyRequest>) -> Answer<api::ApplyResponse> {
         let caller = caller(&request)?;
         let key = Repeatable::of(&request, &caller);
+        let parent = traceparent(&request);
         let plan = request.into_inner().plan.ok_or_else(|| Status::invalid_argument("`plan` is missing"))?;
         self.0.barn.catch_up().await.map_err(status)?;
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
@@ -252,7 +253,8 @@ impl ClusterService {
         let affected: BTreeSet<String> =
             running.map(|action| action.scenario.clone()).filter(|name| wanted.scenarios.contains_key(name)).collect();
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
-        let runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
+        let mut runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
+        runs.iter_mut().for_each(|run| run.traceparent.clone_from(&parent));
         let deployment = deployment_key(&wanted.workspace, &wanted.environment);
         let mut transaction = transaction.require(&deployment, plan.revision).put(&deployment, encode(wanted).map_err(status)?);
         for (name, revision) in &revisions {

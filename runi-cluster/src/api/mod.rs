@@ -4,6 +4,7 @@ mod accounts;
 mod agents;
 mod approvals;
 mod catalog;
+mod cost;
 mod deployments;
 mod evidence;
 mod logins;
@@ -25,12 +26,22 @@ pub(crate) use machines::MachinesService;
 pub(crate) use people::ClusterService;
 
 use crate::access::Caller;
+use runi_telemetry::TraceParent;
 use tonic::{Request, Response, Status};
 
 /// The header with which a caller repeats a request.
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
+/// The header of W3C Trace Context. Runs join the trace of the request that starts them.
+pub(crate) const TRACEPARENT: &str = "traceparent";
+
 type Answer<T> = Result<Response<T>, Status>;
+
+/// Empty if the request has no valid one.
+fn traceparent<T>(request: &Request<T>) -> String {
+    let parent = request.metadata().get(TRACEPARENT).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
+    parent.map(|parent| parent.to_string()).unwrap_or_default()
+}
 
 /// Who makes a call.
 fn caller<T>(request: &Request<T>) -> Result<Caller, Status> {

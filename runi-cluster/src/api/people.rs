@@ -55,6 +55,8 @@ calls! {
     explain_run: ExplainRunRequest -> api::Explanation = explain;
     cancel_run: CancelRunRequest -> Run = cancel;
     read_log: ReadLogRequest -> Self::ReadLogStream = log;
+    get_cost: GetCostRequest -> api::CostReport = cost;
+    set_prices: SetPricesRequest -> api::Prices = store_prices;
     set_secret: SetSecretRequest -> api::Secret = store_secret;
     rotate_secret: RotateSecretRequest -> api::Secret = replace_secret;
     list_secrets: ListSecretsRequest -> api::ListSecretsResponse = secrets;

@@ -2,7 +2,7 @@
 
 use super::deployments::or_default;
 use super::people::ClusterService;
-use super::{Answer, IDEMPOTENCY_KEY, caller};
+use super::{Answer, IDEMPOTENCY_KEY, caller, traceparent};
 use crate::access::Caller;
 use crate::artifacts::blocking;
 use crate::audit::{only, record_for};
@@ -21,6 +21,7 @@ use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
+use runi_telemetry::Work;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -119,6 +120,7 @@ impl ClusterService {
     pub(super) async fn trigger(&self, request: Request<api::StartRunsRequest>) -> Answer<api::StartRunsResponse> {
         let caller = caller(&request)?;
         let key = Repeatable::of(&request, &caller);
+        let parent = traceparent(&request);
         let api::StartRunsRequest { workspace, environment, scenarios, start, end, again } = request.into_inner();
         let backfill = Backfill::of(&start, &end, again).map_err(Status::invalid_argument)?;
         let environment = or_default(environment);
@@ -152,11 +154,12 @@ impl ClusterService {
             }
         }
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
-        let runs = match &backfill {
+        let mut runs = match &backfill {
             Some(backfill) => backfill.runs(ids, &deployment, &chosen, &caller.name, seconds_now()).map_err(Status::invalid_argument)?,
             None => new_runs(ids, &deployment, &chosen, &caller.name, &|herd| declared.get(herd)),
         };
         let during = backfill.map(|backfill| format!(" {backfill}")).unwrap_or_default();
+        runs.iter_mut().for_each(|run| run.traceparent.clone_from(&parent));
         let action = |herd: Option<&String>| {
             let own = runs.iter().filter(|run| herd.is_none_or(|herd| *herd == run.herd));
             let names: BTreeSet<&str> = own.map(|run| run.scenario.as_str()).collect();
@@ -286,7 +289,7 @@ impl ClusterService {
             let transaction = put_run(Transaction::default().require(records::run_key(&run.id), revision), &run);
             let action = format!("cancelled the run {id} of `{}`", run.scenario);
             let transaction = record_for(only(&run.herd), transaction, &caller.name, action).map_err(status)?;
-            if self.0.barn.commit(transaction).await.map_err(status)?.committed {
+            if self.0.commit_run(transaction, &run, Work::default()).await.map_err(status)? {
                 if run.state() == State::Running {
                     let attempt = api::Attempt { run: run.id.clone(), number: run.attempt };
                     self.0.agents.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });

@@ -6,10 +6,11 @@
 mod openapi;
 
 use crate::access::Caller;
-use crate::api::IDEMPOTENCY_KEY;
+use crate::api::{IDEMPOTENCY_KEY, TRACEPARENT};
+use crate::artifacts::blocking;
 use crate::cluster::status;
-use crate::run_tokens;
 use crate::server::{Services, grpc};
+use crate::{metrics, run_tokens};
 use bytes::{Buf, BufMut};
 use futures::StreamExt;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -123,9 +124,18 @@ pub(crate) async fn answer(services: Services, request: Request<Body>) -> Respon
             };
         }
         run_tokens::KEYS => return document(StatusCode::OK, &services.cluster.run_tokens.keys()),
+        metrics::PATH => return scrape(services, request).await.unwrap_or_else(|status| refuse(&status)),
         _ => {}
     }
     call(services, request).await.unwrap_or_else(|status| refuse(&status))
+}
+
+async fn scrape(services: Services, request: Request<Body>) -> Result<Response<Body>, Status> {
+    let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
+    let text = blocking(move || metrics::scrape(&services.cluster, &caller).map_err(status)).await?;
+    let mut response = Response::new(Body::new(Full::from(text)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(runi_telemetry::metrics::CONTENT_TYPE));
+    Ok(response)
 }
 
 async fn call(services: Services, request: Request<Body>) -> Result<Response<Body>, Status> {
@@ -159,10 +169,9 @@ async fn call(services: Services, request: Request<Body>) -> Result<Response<Bod
     let message = DynamicMessage::deserialize(route.call.input(), Value::Object(fields)).map_err(invalid)?;
     let mut request = tonic::Request::new(message);
     *request.extensions_mut() = parts.extensions;
-    if let Some(key) = parts.headers.get(IDEMPOTENCY_KEY) {
-        let headers = HeaderMap::from_iter([(http::HeaderName::from_static(IDEMPOTENCY_KEY), key.clone())]);
-        *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers);
-    }
+    let header = |name: &'static str| Some((http::HeaderName::from_static(name), parts.headers.get(name)?.clone()));
+    let headers: HeaderMap = [IDEMPOTENCY_KEY, TRACEPARENT].into_iter().filter_map(header).collect();
+    *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers);
     let call = PathAndQuery::try_from(format!("/{}/{}", route.call.parent_service().full_name(), route.call.name())).map_err(invalid)?;
     let service = tower::service_fn(move |request| grpc(services.clone(), request));
     let mut client = tonic::client::Grpc::new(service).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);

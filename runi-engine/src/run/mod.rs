@@ -169,7 +169,7 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     let clock = RunClock::now();
     let mut record = RunRecord {
         version: DocumentVersion,
-        run_id: uuid::Uuid::now_v7().to_string(),
+        run_id: options.progress.run_id().unwrap_or_else(uuid::Uuid::now_v7).to_string(),
         engine: env!("CARGO_PKG_VERSION").to_owned(),
         feature: pipeline.feature.clone(),
         scenario: pipeline.scenario.clone(),

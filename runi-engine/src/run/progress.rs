@@ -1,16 +1,29 @@
 //! The progress of a run. Workers update it, and another thread can display it.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use uuid::Uuid;
 
 /// Counts the input of all sources.
 #[derive(Debug, Default)]
 pub struct Progress {
+    run_id: Option<Uuid>,
     records: AtomicU64,
     bytes: AtomicU64,
     total: AtomicU64,
 }
 
 impl Progress {
+    /// For a single run, whose id is then known before it starts.
+    pub(crate) fn of_new_run() -> Self {
+        Self { run_id: Some(Uuid::now_v7()), ..Self::default() }
+    }
+
+    /// `None` if each run with this progress chooses its own id.
+    #[must_use]
+    pub fn run_id(&self) -> Option<Uuid> {
+        self.run_id
+    }
+
     /// Adds records and updates the position of the reader in bytes.
     pub(crate) fn advance(&self, records: u64, (done, total): (u64, u64)) {
         self.records.fetch_add(records, Relaxed);

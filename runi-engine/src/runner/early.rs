@@ -21,7 +21,7 @@ pub(super) struct EarlyRun<'scope> {
 impl<'scope> EarlyRun<'scope> {
     /// `None` if the system has no thread for it.
     pub(super) fn start(scope: &'scope Scope<'scope, '_>, pipeline: &'scope Pipeline, options: &RunOptions) -> Option<Self> {
-        let (progress, turn, interrupt) = (Arc::default(), Arc::default(), Arc::default());
+        let (progress, turn, interrupt) = (Arc::new(Progress::of_new_run()), Arc::default(), Arc::default());
         let options = RunOptions {
             progress: Arc::clone(&progress),
             turn: Some(Arc::clone(&turn)),

@@ -119,7 +119,7 @@ fn with_retries(
 ) -> RunOutcome {
     let (mut failures, mut waits) = (0, 0);
     loop {
-        let progress = early.as_ref().map(|early| Arc::clone(&early.progress)).unwrap_or_default();
+        let progress = early.as_ref().map_or_else(|| Arc::new(Progress::of_new_run()), |early| Arc::clone(&early.progress));
         on_event(Event::Started { pipeline, progress: &progress });
         let outcome = early.take().and_then(|early| early.finish(&options.interrupt));
         let outcome = outcome.unwrap_or_else(|| run(pipeline, &RunOptions { progress, ..options.clone() }));

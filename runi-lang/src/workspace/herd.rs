@@ -1,5 +1,6 @@
 //! `*.herd` files: teams that share the cluster, and their limits. Each TOML file describes one herd.
 
+use super::budget::Budget;
 use super::manifest::{is_secret_reference, read_inference, read_keys};
 use super::permission::Permission;
 use super::processing::Processing;
@@ -23,6 +24,8 @@ pub struct Herd {
     /// Its purpose.
     pub doc: String,
     pub quotas: Quotas,
+    #[serde(default)]
+    pub budget: Budget,
     /// Members and permissions by role.
     pub roles: BTreeMap<String, Role>,
     /// How many other people have to approve a change on a cluster.
@@ -115,7 +118,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     reader.only(
         &root,
         "a herd",
-        &["name", "doc", "quotas", "roles", "approvals", "isolation", "secrets", "masking", "privacy", "permissions"],
+        &["name", "doc", "quotas", "budget", "roles", "approvals", "isolation", "secrets", "masking", "privacy", "permissions"],
     );
     let name = reader.string(&root, "name");
     if name.is_none() && !root.contains_key("name") && reader.problems.is_empty() {
@@ -123,6 +126,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     }
     let mut herd = Herd { doc: reader.string(&root, "doc").map(toml::Spanned::into_inner).unwrap_or_default(), ..Herd::default() };
     read_quotas(&mut reader, &root, &mut herd.quotas);
+    herd.budget = Budget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
     herd.approvals = read_approvals(&mut reader, &root);
     if let Some(table) = reader.table(&root, "isolation") {

@@ -4,6 +4,7 @@
 //! runs the queries of [`crate::db`] for them. It also does what queries must not do: it accesses the disk, and checks the rules that
 //! concern all files at once.
 
+mod budget;
 mod cache;
 pub mod directory;
 pub mod files;
@@ -28,6 +29,7 @@ mod toml_reader;
 mod verify;
 mod working_copy;
 
+pub use budget::Budget;
 pub use cache::build_key;
 pub use files::FileTree;
 pub use herd::Herd;

@@ -17,6 +17,10 @@ pub enum Permission {
     ReadSecrets,
     #[serde(rename = "read:catalog")]
     ReadCatalog,
+    #[serde(rename = "read:metrics")]
+    ReadMetrics,
+    #[serde(rename = "read:cost")]
+    ReadCost,
     #[serde(rename = "read:audit")]
     ReadAudit,
     #[serde(rename = "start:runs")]
@@ -52,7 +56,7 @@ const GROUPS: [(&str, &[Permission]); 4] = [
 
 impl Permission {
     /// What each role has, unless it says `only`.
-    pub const READ: &[Self] = &[Self::ReadRuns, Self::ReadLogs, Self::ReadSecrets, Self::ReadCatalog];
+    pub const READ: &[Self] = &[Self::ReadRuns, Self::ReadLogs, Self::ReadSecrets, Self::ReadCatalog, Self::ReadMetrics, Self::ReadCost];
 
     /// The permissions that a word such as `run` or `cancel:runs` stands for.
     ///
@@ -110,6 +114,8 @@ impl Permission {
             Self::ReadLogs => ("read:logs", "read logs"),
             Self::ReadSecrets => ("read:secrets", "list secrets"),
             Self::ReadCatalog => ("read:catalog", "read the catalog"),
+            Self::ReadMetrics => ("read:metrics", "read metrics"),
+            Self::ReadCost => ("read:cost", "read the cost"),
             Self::ReadAudit => ("read:audit", "read the audit log"),
             Self::StartRuns => ("start:runs", "start runs"),
             Self::CancelRuns => ("cancel:runs", "cancel runs"),

@@ -1,0 +1,44 @@
+# `promtool test rules alerts.test.yml`: nothing fires while all is well, and then each alert fires once, although two members report it.
+rule_files:
+  - alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'runi_last_run_failed{instance="a", scenario="s"}', values: 0x20 1x20 }
+      - { series: 'runi_last_run_failed{instance="b", scenario="s"}', values: 0x20 1x20 }
+      - { series: 'runi_last_run_failed_checks{instance="a", kind="freshness"}', values: 0x20 1x20 }
+      - { series: 'runi_last_run_failed_checks{instance="a", kind="assert"}', values: 1x41 }
+      - { series: 'runi_stage_input_rows_total{instance="a", stage="t"}', values: 0+100x41 }
+      - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="quarantined"}', values: 0+5x20 150+50x20 }
+      - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="passed"}', values: 0+95x20 1950+50x20 }
+      - { series: 'runi_longest_wait_seconds{instance="a", herd="h"}', values: 2400+60x41 }
+      - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
+      - { series: 'runi_budget_used_ratio{instance="b", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
+      - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="stop"}', values: 0.8x20 1x20 }
+      - { series: 'up{job="runi", instance="c"}', values: 1x20 0x20 }
+      # An election is no reason for an alert.
+      - { series: 'runi_member_leads{instance="a"}', values: 1x18 0x22 }
+      - { series: 'runi_member_leads{instance="b"}', values: 0x20 1 0x19 }
+      - { series: 'runi_agents{instance="a", state="missing"}', values: 0x20 1x20 }
+      - { series: 'runi_member_disk_full{instance="a"}', values: 0x20 1x20 }
+      - { series: 'runi_telemetry_messages_total{instance="a", outcome="sent"}', values: 0+1x41 }
+      - { series: 'runi_telemetry_messages_total{instance="a", outcome="dropped"}', values: 0x20 1+1x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="RuniRunFailed"}', value: 1 }
+          - { labels: '{alertname="RuniDataIsOld"}', value: 1 }
+          - { labels: '{alertname="RuniManyRowsQuarantined"}', value: 1 }
+          - { labels: '{alertname="RuniRunsWait"}', value: 1 }
+          - { labels: '{alertname="RuniBudgetWarning"}', value: 1 }
+          - { labels: '{alertname="RuniBudgetUsedUp"}', value: 1 }
+          - { labels: '{alertname="RuniMemberUnreachable"}', value: 1 }
+          - { labels: '{alertname="RuniNoLeader"}', value: 1 }
+          - { labels: '{alertname="RuniMachineMissing"}', value: 1 }
+          - { labels: '{alertname="RuniDiskFull"}', value: 1 }
+          - { labels: '{alertname="RuniTelemetryDropped"}', value: 1 }

@@ -1,0 +1,79 @@
+# Alerts for Prometheus. All members have the same series of herds, so `max without (instance)` leaves one of each.
+groups:
+  - name: runi-herds
+    rules:
+      - alert: RuniRunFailed
+        expr: max without (instance) (runi_last_run_failed) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The last run of {{ $labels.scenario }} in {{ $labels.environment }} has failed."
+          description: "`runi why {{ $labels.scenario }} --env {{ $labels.environment }}` explains it."
+      - alert: RuniDataIsOld
+        expr: max without (instance) (runi_last_run_failed_checks{kind="freshness"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.scenario }} has read data that is older than its contract allows."
+          description: "Ask the owner of the source whether it still gets new rows."
+      - alert: RuniManyRowsQuarantined
+        expr: >-
+          max without (instance) (increase(runi_stage_rows_total{outcome="quarantined"}[1h]))
+          / ignoring (outcome) max without (instance) (increase(runi_stage_input_rows_total[1h])) > 0.1
+        labels: { severity: warning }
+        annotations:
+          summary: "The stage {{ $labels.stage }} of {{ $labels.scenario }} quarantines more than 10% of its rows."
+          description: "Each row in the quarantine has its reasons."
+      - alert: RuniRunsWait
+        expr: max without (instance) (runi_longest_wait_seconds) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A run of the herd {{ $labels.herd }} has waited for more than an hour."
+          description: "`runi ps` says what it waits for."
+      - alert: RuniBudgetWarning
+        expr: max without (instance) (runi_budget_used_ratio{limit="warn"}) >= 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The herd {{ $labels.herd }} has reached the warning of its budget."
+          description: "`runi cost --herd {{ $labels.herd }}` shows what was expensive."
+      - alert: RuniBudgetUsedUp
+        expr: max without (instance) (runi_budget_used_ratio{limit="stop"}) >= 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The herd {{ $labels.herd }} has used up its budget, so its runs do not start."
+          description: "Raise `stop` in `[budget]` of its file, and use `runi apply`."
+  - name: runi-cluster
+    rules:
+      - alert: RuniMemberUnreachable
+        expr: up{job="runi"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus cannot read {{ $labels.instance }}."
+          description: "The member is down, or the token has expired."
+      - alert: RuniNoLeader
+        expr: sum without (instance) (runi_member_leads) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster has no leader, so no run starts."
+          description: "More than half of its members have to be there."
+      - alert: RuniMachineMissing
+        expr: max without (instance) (runi_agents{state="missing"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A machine of the cluster is not connected."
+          description: "`runi cluster status` names it."
+      - alert: RuniDiskFull
+        expr: runi_member_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: "Free some space, and the member goes on by itself."
+      - alert: RuniTelemetryDropped
+        expr: increase(runi_telemetry_messages_total{outcome="dropped"}[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot deliver {{ $labels.signal }}."
+          description: "The output of `runi up` names the receiver and the reason."

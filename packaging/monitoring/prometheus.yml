@@ -1,0 +1,15 @@
+# Lets Prometheus read a cluster. docs/telemetry.md explains where the two files come from.
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  - job_name: runi
+    scheme: https
+    scrape_interval: 15s
+    authorization:
+      credentials_file: runi-token
+    tls_config:
+      ca_file: authority.pem
+    static_configs:
+      # All members.
+      - targets: ["127.0.0.1:7411"]

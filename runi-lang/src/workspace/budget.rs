@@ -1,0 +1,50 @@
+//! `[budget]` of a herd: what its runs may cost in a month.
+
+use super::toml_reader::Reader;
+use serde::{Deserialize, Serialize};
+use toml::de::{DeTable, DeValue};
+
+/// In hundredths of the currency of the cluster's prices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Budget {
+    /// From this amount on, the cluster warns.
+    pub warn: Option<u64>,
+    /// From this amount on, no run starts.
+    pub stop: Option<u64>,
+}
+
+impl Budget {
+    pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
+        let Some(table) = reader.table(root, "budget") else { return Self::default() };
+        reader.only(table, "`[budget]`", &["warn", "stop"]);
+        let mut amount = |key: &str| {
+            let value = table.get(key)?;
+            let number = match value.get_ref() {
+                DeValue::Integer(number) if number.radix() == 10 => number.as_str().parse::<f64>().ok(),
+                DeValue::Float(number) => number.as_str().parse().ok(),
+                _ => None,
+            };
+            let hundredths = number.filter(|number| number.is_finite() && *number >= 0.01).map(|number| (number * 100.0).round() as u64);
+            if hundredths.is_none() {
+                reader.wrong(value, key, "an amount of money for a month that is at least 0.01, such as `500`");
+            }
+            hundredths
+        };
+        Self { warn: amount("warn"), stop: amount("stop") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::workspace::herd::read;
+
+    #[test]
+    fn an_amount_is_a_positive_number() {
+        for (amount, hundredths) in
+            [("1_000", Some(100_000)), ("0.07", Some(7)), ("0", None), ("-1", None), ("inf", None), ("\"5 EUR\"", None)]
+        {
+            let reading = read("herds/a.herd", &format!("name = \"a\"\n[budget]\nstop = {amount}\n"));
+            assert_eq!((reading.herd.unwrap().budget.stop, reading.diagnostics.is_empty()), (hundredths, hundredths.is_some()), "{amount}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The names of datasets, as <https://openlineage.io/docs/spec/naming> has them. Other programs use the same ones, so their lineage joins ours.
+
+use runi_model::ir::{POSTGRES, TableName, scheme};
+use std::path::{Component, Path, PathBuf};
+
+/// Where the paths of a scenario lead.
+#[derive(Debug, Clone)]
+pub struct Places {
+    /// The absolute path at which relative ones start.
+    pub root: PathBuf,
+    pub own: Option<OwnPlace>,
+}
+
+/// Where an environment with `outputs` writes.
+#[derive(Debug, Clone)]
+pub struct OwnPlace {
+    pub path: String,
+    pub environment: String,
+}
+
+impl Places {
+    /// Where a sink with this path writes.
+    pub(crate) fn output(&self, path: &str) -> String {
+        let Some(own) = &self.own else { return path.to_owned() };
+        match path.rsplit_once('/') {
+            Some((database, table)) if scheme(path) == Some(POSTGRES) => format!("{database}/{}_{table}", own.environment),
+            _ if path.starts_with(".runi") => path.to_owned(),
+            _ => runi_model::ir::path_in_place(&own.path, path),
+        }
+    }
+
+    /// The namespace and the name of a [`place`].
+    pub(crate) fn name(&self, place: &str) -> (String, String) {
+        let Some((scheme, (_, rest))) = scheme(place).zip(place.split_once("://")) else {
+            return ("file".to_owned(), normal(&self.root.join(place)).to_string_lossy().replace('\\', "/"));
+        };
+        let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
+        match (scheme, TableName::of_address(place).zip(path.split_once('/'))) {
+            (POSTGRES, Some((table, (database, _)))) => {
+                let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+                let port = if has_port { "" } else { ":5432" };
+                (format!("{POSTGRES}://{server}{port}"), format!("{database}.{}.{}", table.schema, table.name))
+            }
+            _ => {
+                let scheme =
+                    [("s3a", "s3"), ("abfs", "abfss")].into_iter().find(|(other, _)| *other == scheme).map_or(scheme, |same| same.1);
+                (format!("{scheme}://{server}"), if path.is_empty() { "/" } else { path }.to_owned())
+            }
+        }
+    }
+}
+
+/// A path without secrets, and the same for all intervals. All files of a directory are the directory, so that its writers and readers agree.
+pub(crate) fn place(path: &str) -> String {
+    let mut place = path.to_owned();
+    if let Some((scheme @ ("http" | "https"), rest)) = path.split_once("://") {
+        let rest = rest.split(['?', '#']).next().unwrap_or_default();
+        let server = rest.split('/').next().unwrap_or_default();
+        place = format!("{scheme}://{}", server.rfind('@').and_then(|at| rest.get(at + 1..)).unwrap_or(rest));
+    }
+    while let Some((before, (_, after))) = place.split_once("${").and_then(|(before, rest)| Some((before, rest.split_once('}')?))) {
+        place = format!("{before}*{after}");
+    }
+    let is_any = |name: &str| name.split('.').next().is_some_and(|stem| !stem.is_empty() && stem.chars().all(|c| c == '*'));
+    while let Some((directory, _)) = place.rsplit_once('/').filter(|(_, name)| name.is_empty() || is_any(name)) {
+        place = directory.to_owned();
+    }
+    place
+}
+
+/// Without `.` and `..`.
+fn normal(path: &Path) -> PathBuf {
+    let mut normal = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::ParentDir => _ = normal.pop(),
+            Component::CurDir => {}
+            part => normal.push(part),
+        }
+    }
+    normal
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_follow_the_conventions_and_have_no_secrets() {
+        let places = Places { root: "/srv/data".into(), own: None };
+        for (path, namespace, name) in [
+            ("out/../rows.csv", "file", "/srv/data/rows.csv"),
+            ("in/**/*.csv.gz", "file", "/srv/data/in"),
+            ("in/${start}.csv", "file", "/srv/data/in"),
+            ("/in/day=${start}/rows.csv", "file", "/in/day=*/rows.csv"),
+            ("s3a://bucket/raw/*.parquet", "s3://bucket", "raw"),
+            ("gs://bucket/*", "gs://bucket", "/"),
+            ("abfs://box@me.dfs.core.windows.net/a.csv", "abfss://box@me.dfs.core.windows.net", "a.csv"),
+            ("postgres://db/crm/sales.orders", "postgres://db:5432", "crm.sales.orders"),
+            ("postgres://db:6432/crm/public.v1%2Eorders", "postgres://db:6432", "crm.public.v1.orders"),
+            ("https://ann:hunter2@example.com/a@b.csv?token=hunter2", "https://example.com", "a@b.csv"),
+        ] {
+            assert_eq!(places.name(&place(path)), (namespace.to_owned(), name.to_owned()), "{path}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! A run, its attempts, and why they have ended.
+
+use crate::Attributes;
+use crate::trace::TraceParent;
+use crate::work::Work;
+use runi_model::diagnostics::{self, run::OUT_OF_MEMORY, run::TIMED_OUT};
+use runi_model::record::{RunRecord, RunStatus};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::{Duration, SystemTime};
+use uuid::Uuid;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Scenario {
+    pub herd: String,
+    pub workspace: String,
+    pub environment: String,
+    pub name: String,
+}
+
+#[derive(Debug, Clone)]
+pub struct Run {
+    pub id: Uuid,
+    pub scenario: Scenario,
+    /// When somebody has asked for it.
+    pub created: SystemTime,
+    /// The span of whoever has asked for it.
+    pub parent: Option<TraceParent>,
+    /// What the scheduler has decided.
+    pub decisions: Vec<(SystemTime, String)>,
+    /// Those that have ended, oldest first.
+    pub attempts: Vec<Attempt>,
+    /// That of the last attempt. It is empty if nobody has reported it.
+    pub work: Work,
+}
+
+#[derive(Debug, Clone)]
+pub struct Attempt {
+    /// Empty without a cluster.
+    pub agent: String,
+    pub started: SystemTime,
+    pub duration: Duration,
+    pub cause: Cause,
+    /// Empty if nobody has measured them.
+    pub slices: Vec<Slice>,
+}
+
+/// What a process has used. Amounts that the system does not tell are 0.
+#[derive(Debug, Clone, Default)]
+pub struct Slice {
+    /// Empty for the process of the run itself.
+    pub step: String,
+    pub cpu_ms: u64,
+    /// How long it had to wait because of its limit for cores.
+    pub throttled_ms: u64,
+    /// In bytes.
+    pub peak_memory: u64,
+}
+
+/// Why a run or an attempt has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Success,
+    /// A threshold or an assertion does not hold.
+    Check,
+    Error,
+    Memory,
+    Threads,
+    Timeout,
+    Signal,
+    Cancelled,
+    /// Its agent has not reported the end.
+    Lost,
+    /// The run has never started, such as after the failure of one whose output it reads.
+    Skipped,
+}
+
+impl Cause {
+    pub(crate) const OF_ATTEMPTS: [Self; 9] =
+        [Self::Success, Self::Check, Self::Error, Self::Memory, Self::Threads, Self::Timeout, Self::Signal, Self::Cancelled, Self::Lost];
+
+    /// Reads [`Self::as_str`] of an attempt. Unknown words are errors.
+    #[must_use]
+    pub fn named(word: &str) -> Self {
+        Self::OF_ATTEMPTS.into_iter().find(|cause| cause.as_str() == word).unwrap_or(Self::Error)
+    }
+
+    #[must_use]
+    pub fn of(record: &RunRecord) -> Self {
+        match (record.status, record.error.as_ref().map(|error| error.code.as_str())) {
+            (RunStatus::Succeeded, _) => Self::Success,
+            (RunStatus::Interrupted, _) => Self::Cancelled,
+            (RunStatus::Failed, Some(code)) if code == TIMED_OUT.id => Self::Timeout,
+            (RunStatus::Failed, Some(code)) if code == OUT_OF_MEMORY.id => Self::Memory,
+            (RunStatus::Failed, None) if record.has_failed_checks() => Self::Check,
+            (RunStatus::Failed, _) => Self::Error,
+        }
+    }
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        self.texts().0
+    }
+
+    /// The state of a run that has ended in this way.
+    pub(crate) fn state(self) -> &'static str {
+        match self {
+            Self::Success => "succeeded",
+            Self::Cancelled => "cancelled",
+            Self::Skipped => "skipped",
+            _ => "failed",
+        }
+    }
+
+    pub(crate) fn is_failure(self) -> bool {
+        self.state() == "failed"
+    }
+
+    fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Success => ("success", "the run has succeeded"),
+            Self::Check => ("check", "the run has failed a check"),
+            Self::Error => ("error", "the run has failed with an error"),
+            Self::Memory => ("memory", "the run needs more memory than it may use"),
+            Self::Threads => ("threads", "the run needs more threads than it may use"),
+            Self::Timeout => ("timeout", "the run took longer than its `@timeout`"),
+            Self::Signal => ("signal", "a signal has ended the run"),
+            Self::Cancelled => ("cancelled", "the run was cancelled"),
+            Self::Lost => ("lost", "the run has lost its agent"),
+            Self::Skipped => ("skipped", "the run was skipped"),
+        }
+    }
+}
+
+impl Run {
+    /// How it has ended. The message of an error can have values of rows, so this has only its code.
+    pub(crate) fn sentence(&self, cause: Cause) -> String {
+        let sentence = cause.texts().1;
+        let failed = self.work.checks.iter().find(|check| check.fails_run());
+        match (diagnostics::find(&self.work.error), failed) {
+            (Some(code), _) if cause == Cause::Error => format!("{sentence}: {} ({})", code.id, code.name),
+            (_, Some(check)) if cause == Cause::Check => format!("{sentence}: {}", check.title),
+            _ => sentence.to_owned(),
+        }
+    }
+
+    /// What all of its spans and log records have.
+    pub(crate) fn attributes(&self) -> Attributes {
+        let Scenario { herd, workspace, environment, name } = &self.scenario;
+        let texts = [
+            ("runi.run.id", &self.id.to_string()),
+            ("runi.herd", herd),
+            ("runi.domain", &self.work.domain),
+            ("runi.workspace", workspace),
+            ("runi.environment", environment),
+            ("runi.scenario", name),
+            ("runi.interval", &self.work.interval),
+            ("runi.record.id", &self.work.record),
+        ];
+        texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.as_str().into())).collect()
+    }
+
+    /// Why it has ended, and what it has done.
+    pub(crate) fn result(&self, cause: Cause) -> Attributes {
+        let mut result = vec![
+            ("runi.state", cause.state().into()),
+            ("runi.cause", cause.as_str().into()),
+            ("runi.bytes.read", self.work.bytes_read().into()),
+            ("runi.bytes.written", self.work.bytes_written().into()),
+        ];
+        if cause.is_failure() {
+            result.push(("error.type", diagnostics::find(&self.work.error).map_or(cause.as_str(), |code| code.id).into()));
+        }
+        result
+    }
+}
+
+impl Attempt {
+    pub(crate) fn ended(&self) -> SystemTime {
+        self.started.checked_add(self.duration).unwrap_or(self.started)
+    }
+
+    pub(crate) fn attributes(&self) -> Attributes {
+        let agent = Some(("runi.agent", Value::from(self.agent.as_str()))).filter(|_| !self.agent.is_empty());
+        agent.into_iter().chain([("runi.cause", self.cause.as_str().into())]).collect()
+    }
+}
+
+/// The CPU time of a process and of the children that it has waited for, in milliseconds. Only Linux tells it.
+#[must_use]
+pub fn process_cpu(process: u32) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // The name of the program can contain anything. The times are the fields 14 to 17, in hundredths of a second.
+    let times = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(4);
+    times.map(|ticks| Some(ticks.parse::<u64>().ok()? * 10)).sum()
+}

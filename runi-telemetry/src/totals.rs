@@ -1,0 +1,167 @@
+//! The metrics of a scenario. They are stored, so that counters go on after a restart.
+
+use crate::metrics::{Metric, Metrics};
+use crate::run::{Attempt, Cause, Scenario};
+use crate::work::Work;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+const RUNS: Metric = Metric("runi_runs_total", "Runs that have ended.");
+const ATTEMPTS: Metric = Metric("runi_attempts_total", "Attempts that have ended, by the cause of their end.");
+const SECONDS: Metric = Metric("runi_attempt_seconds_total", "How long attempts took.");
+const READ: Metric = Metric("runi_read_bytes_total", "The size of what runs have read.");
+const WRITTEN: Metric = Metric("runi_written_bytes_total", "The size of what runs have published.");
+const FAILED: Metric = Metric("runi_last_run_failed", "Whether the last run has failed. Cancelled and skipped ones do not count.");
+const DURATION: Metric = Metric("runi_last_run_duration_seconds", "How long the last attempt took.");
+const SUCCESS: Metric = Metric("runi_last_success_timestamp_seconds", "When the last successful run has ended.");
+const CHECKS: Metric = Metric("runi_last_run_failed_checks", "Checks that did not hold when they were last made.");
+const ROWS_IN: Metric = Metric("runi_stage_input_rows_total", "Rows that have entered a stage.");
+const ROWS: Metric = Metric("runi_stage_rows_total", "Rows that have left a stage.");
+const BUSY: Metric = Metric("runi_stage_busy_seconds_total", "How long all workers have computed a stage.");
+const CPU: Metric = Metric("runi_slice_cpu_seconds_total", "The CPU time of slices.");
+const THROTTLED: Metric = Metric("runi_slice_throttled_seconds_total", "How long slices have waited because of their limit for cores.");
+const PEAK: Metric = Metric("runi_slice_peak_memory_bytes", "The most memory that a slice has used in the last attempt.");
+
+/// How many stages and slices of a scenario have series.
+const MAX_PARTS: usize = 200;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Totals {
+    domain: String,
+    /// By state.
+    runs: BTreeMap<String, f64>,
+    /// By cause.
+    attempts: BTreeMap<String, f64>,
+    seconds: f64,
+    read: f64,
+    written: f64,
+    has_failed: bool,
+    last_seconds: f64,
+    /// In seconds since 1970.
+    last_success: Option<u64>,
+    /// By kind.
+    failed_checks: BTreeMap<String, f64>,
+    stages: BTreeMap<String, StageTotals>,
+    /// By step.
+    slices: BTreeMap<String, SliceTotals>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct StageTotals {
+    contract: String,
+    rows_in: f64,
+    passed: f64,
+    quarantined: f64,
+    filtered: f64,
+    busy: f64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct SliceTotals {
+    cpu: f64,
+    throttled: f64,
+    peak: f64,
+}
+
+const CHECK_KINDS: [&str; 3] = ["quality", "assert", "freshness"];
+
+fn seconds(milliseconds: u64) -> f64 {
+    milliseconds as f64 / 1000.0
+}
+
+impl Totals {
+    /// That of the last attempt. Empty if it has none.
+    #[must_use]
+    pub fn domain(&self) -> &str {
+        &self.domain
+    }
+
+    /// Stages and slices that the scenario does not have any more are forgotten.
+    pub fn add_attempt(&mut self, attempt: &Attempt, work: &Work) {
+        *self.attempts.entry(attempt.cause.as_str().to_owned()).or_default() += 1.0;
+        self.last_seconds = attempt.duration.as_secs_f64();
+        self.seconds += self.last_seconds;
+        self.read += work.bytes_read() as f64;
+        self.written += work.bytes_written() as f64;
+        if !work.inputs.is_empty() {
+            self.domain.clone_from(&work.domain);
+        }
+        if !work.checks.is_empty() || attempt.cause == Cause::Success {
+            let failed = |kind: &str| work.checks.iter().filter(|check| check.kind == kind && !check.holds).count() as f64;
+            self.failed_checks = CHECK_KINDS.map(|kind| (kind.to_owned(), failed(kind))).into();
+        }
+        if !work.stages.is_empty() {
+            let before = std::mem::take(&mut self.stages);
+            for stage in work.stages.iter().take(MAX_PARTS) {
+                let totals = self.stages.entry(stage.name.clone()).or_insert_with(|| before.get(&stage.name).cloned().unwrap_or_default());
+                totals.contract.clone_from(&stage.contract);
+                totals.rows_in += stage.rows_in as f64;
+                totals.passed += stage.passed as f64;
+                totals.quarantined += stage.quarantined as f64;
+                totals.filtered += stage.filtered as f64;
+                totals.busy += seconds(stage.busy_ms);
+            }
+        }
+        if !attempt.slices.is_empty() {
+            let before = std::mem::take(&mut self.slices);
+            for slice in attempt.slices.iter().take(MAX_PARTS) {
+                let totals = self.slices.entry(slice.step.clone()).or_insert_with(|| before.get(&slice.step).cloned().unwrap_or_default());
+                totals.cpu += seconds(slice.cpu_ms);
+                totals.throttled += seconds(slice.throttled_ms);
+                totals.peak = slice.peak_memory as f64;
+            }
+        }
+    }
+
+    pub fn add_run(&mut self, cause: Cause, ended: SystemTime) {
+        *self.runs.entry(cause.state().to_owned()).or_default() += 1.0;
+        self.has_failed |= cause.is_failure();
+        if cause == Cause::Success {
+            self.has_failed = false;
+            self.last_success = ended.duration_since(UNIX_EPOCH).ok().map(|time| time.as_secs());
+        }
+    }
+
+    /// Adds its series. Counters begin with 0, because Prometheus does not see an increase in a series that is new.
+    pub fn describe(&self, scenario: &Scenario, metrics: &mut Metrics) {
+        let Scenario { herd, workspace, environment, name } = scenario;
+        let own = [("herd", herd), ("domain", &self.domain), ("workspace", workspace), ("environment", environment), ("scenario", name)];
+        let own = own.map(|(label, text)| (label, text.as_str()));
+        let mut add = |metric, labels: &[(&str, &str)], value| metrics.add(metric, &[&own[..], labels].concat(), value);
+        let count = |counts: &BTreeMap<String, f64>, key: &str| counts.get(key).copied().unwrap_or_default();
+        for state in [Cause::Success, Cause::Error, Cause::Cancelled, Cause::Skipped].map(Cause::state) {
+            add(RUNS, &[("state", state)], count(&self.runs, state));
+        }
+        for cause in Cause::OF_ATTEMPTS.map(Cause::as_str) {
+            add(ATTEMPTS, &[("cause", cause)], count(&self.attempts, cause));
+        }
+        for kind in CHECK_KINDS {
+            add(CHECKS, &[("kind", kind)], count(&self.failed_checks, kind));
+        }
+        add(SECONDS, &[], self.seconds);
+        add(READ, &[], self.read);
+        add(WRITTEN, &[], self.written);
+        add(FAILED, &[], f64::from(self.has_failed));
+        add(DURATION, &[], self.last_seconds);
+        if let Some(time) = self.last_success {
+            add(SUCCESS, &[], time as f64);
+        }
+        for (name, stage) in &self.stages {
+            let (name, contract) = (("stage", name.as_str()), ("contract", stage.contract.as_str()));
+            add(ROWS_IN, &[name, contract], stage.rows_in);
+            add(BUSY, &[name, contract], stage.busy);
+            for (outcome, rows) in [("passed", stage.passed), ("quarantined", stage.quarantined), ("filtered", stage.filtered)] {
+                add(ROWS, &[name, contract, ("outcome", outcome)], rows);
+            }
+        }
+        for (step, slice) in &self.slices {
+            for (metric, value) in [(CPU, slice.cpu), (THROTTLED, slice.throttled), (PEAK, slice.peak)] {
+                add(metric, &[("step", step)], value);
+            }
+        }
+    }
+}

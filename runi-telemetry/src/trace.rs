@@ -1,0 +1,133 @@
+//! The spans of a run. They are made after its end, because a slice cannot reach a receiver.
+//!
+//! ```text
+//! run SCENARIO
+//!   ├─ wait            for other runs and for an agent; its events are the decisions of the scheduler
+//!   └─ attempt
+//!        ├─ slice [STEP]
+//!        └─ stage NAME
+//! ```
+
+use crate::Attributes;
+use crate::run::{Attempt, Cause, Run};
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+/// A span of another program, as the header `traceparent` of W3C Trace Context names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TraceParent {
+    trace: u128,
+    span: u64,
+    flags: u8,
+}
+
+impl TraceParent {
+    /// Whether the other program records this trace.
+    pub(crate) fn is_sampled(self) -> bool {
+        self.flags & 1 == 1
+    }
+}
+
+impl FromStr for TraceParent {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let read = || {
+            let mut parts = text.split('-');
+            let mut number = |digits: usize| {
+                let part =
+                    parts.next().filter(|part| part.len() == digits && part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')))?;
+                u128::from_str_radix(part, 16).ok()
+            };
+            let (version, trace, span, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
+            // Later versions may have more parts.
+            let is_valid = version != 0xff && trace != 0 && span != 0 && (version != 0 || parts.next().is_none());
+            is_valid.then_some(Self { trace, span: span as u64, flags: flags as u8 })
+        };
+        read().ok_or("expected a text such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`")
+    }
+}
+
+impl std::fmt::Display for TraceParent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, self.flags)
+    }
+}
+
+impl Run {
+    /// Without a parent, it is the id of the run. So whoever knows one can find the other.
+    pub(crate) fn trace_id(&self) -> u128 {
+        self.parent.map_or(self.id.as_u128(), |parent| parent.trace)
+    }
+
+    /// The id of one of its spans. It is the same on each member, so logs can name a span before it ends. An empty `part` stands for the run.
+    pub(crate) fn span_id(&self, part: &str) -> u64 {
+        let hash = blake3::Hasher::new().update(self.id.as_bytes()).update(part.as_bytes()).finalize();
+        hash.as_bytes().first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes).max(1))
+    }
+}
+
+pub(crate) struct Span {
+    pub id: u64,
+    pub parent: Option<u64>,
+    pub name: String,
+    pub start: SystemTime,
+    pub end: SystemTime,
+    pub attributes: Attributes,
+    pub events: Vec<(SystemTime, String)>,
+    /// `None` if it has not failed.
+    pub error: Option<String>,
+}
+
+pub(crate) fn stage_part(stage: &str) -> String {
+    format!("stage {stage}")
+}
+
+pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
+    let common = run.attributes();
+    let span = |part: &str, parent: &str, name: &str, (start, end): (SystemTime, SystemTime), own: Attributes| Span {
+        id: run.span_id(part),
+        parent: Some(run.span_id(parent)),
+        name: name.trim_end().to_owned(),
+        start,
+        // A clock can jump.
+        end: end.max(start),
+        attributes: [common.clone(), own].concat(),
+        events: Vec::new(),
+        error: None,
+    };
+    let error = |cause: Cause| cause.is_failure().then(|| run.sentence(cause));
+    let whole = span("", "", &format!("run {}", run.scenario.name), (run.created, ended), run.result(cause));
+    let mut spans = vec![Span { parent: run.parent.map(|parent| parent.span), error: error(cause), ..whole }];
+    let started = run.attempts.first().map_or(ended, |first| first.started);
+    if started > run.created {
+        spans.push(Span { events: run.decisions.clone(), ..span("wait", "", "wait", (run.created, started), Vec::new()) });
+    }
+    for (at, attempt) in run.attempts.iter().enumerate() {
+        let (part, time) = (format!("attempt {at}"), (attempt.started, attempt.ended()));
+        let own = [attempt.attributes(), vec![("runi.attempt", (at + 1).into())]].concat();
+        spans.push(Span { error: error(attempt.cause), ..span(&part, "", "attempt", time, own) });
+        for slice in &attempt.slices {
+            let name = format!("slice {}", slice.step);
+            let own = vec![
+                ("runi.cpu_ms", slice.cpu_ms.into()),
+                ("runi.throttled_ms", slice.throttled_ms.into()),
+                ("runi.peak_memory", slice.peak_memory.into()),
+            ];
+            spans.push(span(&format!("{part} {name}"), &part, &name, time, own));
+        }
+        if at + 1 == run.attempts.len() {
+            for stage in &run.work.stages {
+                let name = stage_part(&stage.name);
+                spans.push(span(&name, &part, &name, computing(attempt, run.work.duration_ms), stage.attributes()));
+            }
+        }
+    }
+    spans
+}
+
+/// When the engine has worked. Rows flow through all stages at once, so each of them has this time.
+fn computing(attempt: &Attempt, milliseconds: u64) -> (SystemTime, SystemTime) {
+    let start = attempt.ended().checked_sub(Duration::from_millis(milliseconds));
+    (start.map_or(attempt.started, |start| start.max(attempt.started)), attempt.ended())
+}

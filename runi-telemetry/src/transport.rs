@@ -1,0 +1,137 @@
+//! Sends one message to a receiver, and waits for its answer.
+
+use std::fmt;
+use std::fs::OpenOptions;
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use ureq::http::{HeaderMap, Method, Request};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use url::{Position, Url};
+
+/// How long a receiver may take for a message.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The answer of Fluentd is much shorter.
+const MAX_ANSWER: usize = 1024;
+
+pub(crate) struct Message {
+    /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
+    pub key: String,
+    pub body: Vec<u8>,
+}
+
+impl From<Vec<u8>> for Message {
+    fn from(body: Vec<u8>) -> Self {
+        Self { key: String::new(), body }
+    }
+}
+
+pub(crate) enum Transport {
+    Http(Box<Http>),
+    /// A host with its port.
+    Fluent(String),
+    /// Messages are appended.
+    File(PathBuf),
+}
+
+pub(crate) struct Http {
+    pub method: Method,
+    pub url: Url,
+    pub headers: HeaderMap,
+    pub timeout: Duration,
+    /// It is made for the first message, because reading certificates takes time.
+    pub agent: OnceLock<ureq::Agent>,
+}
+
+pub(crate) struct Failure {
+    pub reason: String,
+    /// Whether the same message may be accepted later.
+    pub is_transient: bool,
+}
+
+impl Failure {
+    fn transient(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_transient: true }
+    }
+}
+
+/// Users, queries and headers can have passwords.
+impl fmt::Display for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Http(http) => write!(f, "{}://{}", http.url.scheme(), &http.url[Position::BeforeHost..Position::AfterPath]),
+            Self::Fluent(address) => f.write_str(address),
+            Self::File(path) => path.display().fmt(f),
+        }
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Transport {
+    pub(crate) fn send(&self, message: &Message) -> Result<(), Failure> {
+        match self {
+            Self::Http(http) => http.send(message),
+            Self::Fluent(address) => forward(address, message).map_err(Failure::transient),
+            Self::File(path) => {
+                let file = OpenOptions::new().create(true).append(true).open(path);
+                file.and_then(|mut file| file.write_all(&message.body)).map_err(Failure::transient)
+            }
+        }
+    }
+}
+
+impl Http {
+    fn send(&self, message: &Message) -> Result<(), Failure> {
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}{}", self.url.path(), message.key));
+        let request = Request::builder().method(self.method.clone()).uri(url.as_str()).body(message.body.as_slice());
+        let mut request = request.map_err(|error| Failure { reason: error.to_string(), is_transient: false })?;
+        *request.headers_mut() = self.headers.clone();
+        let mut answer = self.agent.get_or_init(|| self.connect()).run(request).map_err(Failure::transient)?;
+        // Only then can the connection be used again.
+        let _ = answer.body_mut().read_to_vec();
+        let status = answer.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        Err(Failure { reason: format!("the answer is {status}"), is_transient: status == 429 || status.is_server_error() })
+    }
+
+    fn connect(&self) -> ureq::Agent {
+        let system = if self.url.scheme() == "https" { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
+        let roots = match system.is_empty() {
+            true => RootCerts::WebPki,
+            false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
+        };
+        let config = ureq::Agent::config_builder().timeout_global(Some(self.timeout)).max_redirects(0).http_status_as_error(false);
+        config.tls_config(TlsConfig::builder().root_certs(roots).build()).build().into()
+    }
+}
+
+fn forward(address: &str, message: &Message) -> io::Result<()> {
+    let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
+    for address in address.to_socket_addrs()? {
+        connected = connected.or_else(|_: io::Error| TcpStream::connect_timeout(&address, TIMEOUT));
+    }
+    let mut stream = connected?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(&message.body)?;
+    // The answer is `{"ack": KEY}`.
+    let (mut answer, mut part) = (Vec::new(), [0; 64]);
+    while !answer.ends_with(message.key.as_bytes()) {
+        let length = stream.read(&mut part)?;
+        if length == 0 || answer.len() > MAX_ANSWER {
+            return Err(io::Error::other("the receiver has not acknowledged the records"));
+        }
+        answer.extend(part.iter().take(length));
+    }
+    Ok(())
+}

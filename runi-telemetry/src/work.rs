@@ -1,0 +1,247 @@
+//! What a run reads, computes and writes.
+//!
+//! Receivers learn nothing else about a run, so this file decides what they can see: names from the files of the workspace, and numbers. A record
+//! has more, such as the messages of errors, the paths of partitions and the positions of sources. These can contain values of rows.
+
+use crate::Attributes;
+use crate::names::{Places, place};
+use runi_model::contract::OnFail;
+use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SinkNode};
+use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord};
+use runi_model::sql::{Certainty, Influence};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Texts are empty if they are not known.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Work {
+    pub domain: String,
+    pub inputs: Vec<Dataset>,
+    pub outputs: Vec<Dataset>,
+    pub(crate) interval: String,
+    /// The id in the record, which quarantined rows have, too.
+    pub(crate) record: String,
+    /// The code of the error.
+    pub(crate) error: String,
+    pub(crate) duration_ms: u64,
+    pub(crate) stages: Vec<Stage>,
+    pub(crate) checks: Vec<Check>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Dataset {
+    /// As the scenario has it.
+    pub place: String,
+    pub bytes: u64,
+    /// The name of the source or sink.
+    pub(crate) view: String,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// `None` if the run has not read or published it.
+    pub(crate) rows: Option<u64>,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Column {
+    pub name: String,
+    pub ty: String,
+    /// The sources and their columns. `None` if they are not known.
+    pub from: Option<Vec<(String, String, Influence)>>,
+    /// Whether `from` may have too many.
+    pub is_approximate: bool,
+    pub is_masked: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Rule {
+    /// Such as `required:id`.
+    pub id: String,
+    pub title: String,
+    pub only_warns: bool,
+    pub broken: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Stage {
+    pub name: String,
+    /// Empty if it has none.
+    pub contract: String,
+    pub contract_hash: String,
+    pub rows_in: u64,
+    pub passed: u64,
+    pub quarantined: u64,
+    pub filtered: u64,
+    pub busy_ms: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Check {
+    /// `quality`, `assert` or `freshness`.
+    pub kind: String,
+    pub title: String,
+    pub holds: bool,
+}
+
+impl Check {
+    pub(crate) fn only_warns(&self) -> bool {
+        self.kind == "freshness"
+    }
+
+    pub(crate) fn fails_run(&self) -> bool {
+        !self.holds && !self.only_warns()
+    }
+}
+
+impl Stage {
+    fn of(stage: &StageRecord, pipeline: &Pipeline) -> Self {
+        let binding = contract(pipeline, &stage.name);
+        Self {
+            name: stage.name.clone(),
+            contract: binding.map(|binding| binding.contract.name.clone()).unwrap_or_default(),
+            contract_hash: binding.map(|binding| binding.hash.clone()).unwrap_or_default(),
+            rows_in: stage.rows_in,
+            passed: stage.passed,
+            quarantined: stage.quarantined,
+            filtered: stage.filtered_rows(),
+            busy_ms: stage.busy_ms,
+        }
+    }
+
+    pub(crate) fn attributes(&self) -> Attributes {
+        let mut attributes = vec![
+            ("runi.stage", self.name.as_str().into()),
+            ("runi.rows.in", self.rows_in.into()),
+            ("runi.rows.passed", self.passed.into()),
+            ("runi.rows.quarantined", self.quarantined.into()),
+            ("runi.rows.filtered", self.filtered.into()),
+            ("runi.busy_ms", self.busy_ms.into()),
+        ];
+        if !self.contract.is_empty() {
+            attributes
+                .extend([("runi.contract", self.contract.as_str().into()), ("runi.contract.hash", self.contract_hash.as_str().into())]);
+        }
+        attributes
+    }
+}
+
+/// The contract that a stage checks.
+fn contract<'p>(pipeline: &'p Pipeline, stage: &str) -> Option<&'p Arc<ContractBinding>> {
+    if let Some(name) = stage.strip_prefix("sink:") {
+        return pipeline.sinks.iter().find(|sink| sink.name == name)?.contract.as_ref();
+    }
+    let step = stage.strip_suffix(":contract");
+    let node = pipeline.nodes.iter().find(|node| node.name == step.unwrap_or(stage))?;
+    match &node.kind {
+        NodeKind::Source(source) if step.is_none() => source.contract.as_ref(),
+        _ => step.and(node.contract.as_ref()),
+    }
+}
+
+impl Dataset {
+    fn new(view: &str, path: &str, places: &Places, columns: Vec<Column>, files: &[FileRecord]) -> Self {
+        let place = place(path);
+        let (namespace, name) = places.name(&place);
+        let own = || files.iter().filter(|file| file.name == view);
+        let (bytes, rows) = (sum(own().map(|file| file.bytes)), own().map(|file| file.rows).reduce(u64::saturating_add));
+        Self { place, bytes, view: view.to_owned(), namespace, name, rows, columns, rules: Vec::new() }
+    }
+}
+
+fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Vec<Dataset> {
+    let (files, stages) = record.map_or((&[][..], &[][..]), |record| (&record.inputs, &record.stages));
+    let mut inputs = Vec::new();
+    for node in &pipeline.nodes {
+        let NodeKind::Source(source) = &node.kind else { continue };
+        // An environment with a place of its own reads there what exists.
+        let own = places.output(&source.location.path);
+        let start = own.split(['*', '?', '$', '[', '{']).next().unwrap_or_default();
+        let is_own = files.iter().any(|file| file.name == node.name && file.path.starts_with(start));
+        let column = |column: &runi_model::schema::Column| Column {
+            name: column.name.clone(),
+            ty: column.ty.to_string(),
+            from: None,
+            is_approximate: false,
+            is_masked: false,
+        };
+        let rule = |rule: &RuleCount| Rule {
+            id: rule.rule.clone(),
+            title: rule.title.clone(),
+            only_warns: rule.on_fail == OnFail::Warn,
+            broken: rule.rows,
+        };
+        let rules = stages.iter().filter(|stage| stage.name == node.name).flat_map(|stage| &stage.rules).map(rule).collect();
+        let path = if is_own { &own } else { &source.location.path };
+        inputs.push(Dataset { rules, ..Dataset::new(&node.name, path, places, node.schema.columns.iter().map(column).collect(), files) });
+    }
+    inputs
+}
+
+fn output(sink: &SinkNode, pipeline: &Pipeline, places: &Places, files: &[FileRecord]) -> Dataset {
+    let lineage = || pipeline.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns);
+    let columns = sink.columns.iter().map(|column| {
+        let known = lineage().find(|known| known.column == column.name).filter(|known| !matches!(known.certainty, Certainty::Opaque(_)));
+        Column {
+            name: column.name.clone(),
+            ty: column.ty.to_string(),
+            from: known.map(|known| known.from.iter().map(|(from, how)| (from.view.clone(), from.column.clone(), *how)).collect()),
+            is_approximate: known.is_some_and(|known| known.certainty == Certainty::Approximate),
+            is_masked: column.mask.is_some(),
+        }
+    });
+    Dataset::new(&sink.name, &places.output(&sink.location.path), places, columns.collect(), files)
+}
+
+fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
+    numbers.fold(0, u64::saturating_add)
+}
+
+impl Work {
+    /// `pipeline` is that for all intervals. Without a record, this is what the run will do, or would have done.
+    #[must_use]
+    pub fn of(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Self {
+        let published = record.map_or(&[][..], |record| &record.outputs);
+        let planned = Self {
+            domain: pipeline.domain.clone().unwrap_or_default(),
+            inputs: inputs(pipeline, places, record),
+            outputs: pipeline.sinks.iter().map(|sink| output(sink, pipeline, places, published)).collect(),
+            ..Self::default()
+        };
+        let Some(record) = record else { return planned };
+        let checks = record.verdicts.iter().map(|check| Check { kind: check.kind.clone(), title: check.title.clone(), holds: check.holds });
+        Self {
+            interval: record.interval.clone().unwrap_or_default(),
+            record: record.run_id.clone(),
+            error: record.error.as_ref().map(|error| error.code.clone()).unwrap_or_default(),
+            duration_ms: record.duration_ms,
+            stages: record.stages.iter().map(|stage| Stage::of(stage, pipeline)).collect(),
+            checks: checks.collect(),
+            ..planned
+        }
+    }
+
+    /// As JSON with at most `limit` bytes. Columns and rules are left out first. Empty if this is not enough.
+    #[must_use]
+    pub fn to_json(mut self, limit: usize) -> String {
+        let fitting = |work: &Self| serde_json::to_string(work).ok().filter(|text| text.len() <= limit);
+        fitting(&self).unwrap_or_else(|| {
+            for dataset in self.inputs.iter_mut().chain(&mut self.outputs) {
+                (dataset.columns, dataset.rules) = Default::default();
+            }
+            fitting(&self).unwrap_or_default()
+        })
+    }
+
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        sum(self.inputs.iter().map(|input| input.bytes))
+    }
+
+    #[must_use]
+    pub fn bytes_written(&self) -> u64 {
+        sum(self.outputs.iter().map(|output| output.bytes))
+    }
+}
