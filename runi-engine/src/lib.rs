@@ -10,6 +10,8 @@
 //! quarantine  stores rejected rows with their reasons
 //! mask, sink  masks rows, encodes them and publishes files atomically
 //! decrypt     reads an output with encrypted fields again
+//! erase       removes the rows of a person from all outputs
+//! replay      lets quarantined records go through their scenario again
 //! probe       finds existing data that a changed contract would reject
 //! record      writes the run log
 //! intervals   notes beside the outputs which days are done
@@ -28,6 +30,7 @@ pub mod connector;
 pub mod decrypt;
 mod deletion_vector;
 mod delta;
+pub mod erase;
 pub mod error;
 mod file_key;
 mod hive;
@@ -36,6 +39,7 @@ pub mod mask;
 mod probe;
 pub mod quarantine;
 pub mod record;
+pub mod replay;
 pub mod rows;
 pub mod rules;
 pub mod run;

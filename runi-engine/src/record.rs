@@ -7,6 +7,8 @@
 use crate::digest;
 use crate::error::EngineError;
 use chrono::{DateTime, SecondsFormat, Utc};
+use runi_model::ir::Pipeline;
+use runi_model::name::slug;
 use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord};
 use runi_state as state;
 use serde::{Deserialize, Serialize};
@@ -23,11 +25,18 @@ const GENESIS: &str = "blake3:00000000000000000000000000000000000000000000000000
 #[derive(Debug)]
 pub struct RunLog {
     root: PathBuf,
+    /// Relative to `.runi`.
+    name: String,
     path: PathBuf,
 }
 
 /// Relative to `.runi`.
 const LOG: &str = "runs/log.jsonl";
+
+/// The directory that an agent shows to the runs of a scenario as their `.runi`. It starts in the `.runi` of the data directory, and ends with `/`.
+pub(crate) fn cluster_state(project: &str, pipeline: &Pipeline) -> String {
+    format!("cluster/{}/{}/{}/", slug(project), slug(&pipeline.environment), pipeline.slug)
+}
 
 /// The alerts of a run. They have their own line because they are sent after the run is logged.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,7 +83,13 @@ impl RunLog {
     /// The log of the workspace at `root`. Creates nothing.
     #[must_use]
     pub fn at(root: &Path) -> Self {
-        Self { root: root.to_owned(), path: root.join(state::DIRECTORY).join(LOG) }
+        Self::below(root, "")
+    }
+
+    /// The log in a directory of `.runi`, such as [`cluster_state`].
+    pub(crate) fn below(root: &Path, directory: &str) -> Self {
+        let name = format!("{directory}{LOG}");
+        Self { root: root.to_owned(), path: root.join(state::DIRECTORY).join(&name), name }
     }
 
     /// Appends a record and syncs the file.
@@ -96,7 +111,7 @@ impl RunLog {
     }
 
     fn write(&self, entry: &impl Serialize) -> Result<(), EngineError> {
-        state::writable_path(&self.root, LOG)?;
+        state::writable_path(&self.root, &self.name)?;
         let io = |action| EngineError::io(action, &self.path);
         let mut file = OpenOptions::new().create(true).read(true).append(true).open(&self.path).map_err(io("open"))?;
         file.lock().map_err(io("lock"))?;
@@ -186,7 +201,7 @@ impl RunLog {
 
     fn bytes(&self, start: u64) -> Result<Vec<u8>, EngineError> {
         let mut bytes = Vec::new();
-        let file = File::open(state::readable_path(&self.root, LOG)?);
+        let file = File::open(state::readable_path(&self.root, &self.name)?);
         match file.and_then(|mut file| file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes))) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(EngineError::io("read", &self.path)(error)),
             _ => Ok(bytes),
@@ -293,6 +308,7 @@ mod tests {
             unwritten: Vec::new(),
             artifact: None,
             promoted: None,
+            replayed: Vec::new(),
             completed_at: None,
         }
     }

@@ -128,10 +128,25 @@ pub struct RunRecord {
     /// The run in another environment that has computed the outputs. This one has only published them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promoted: Option<String>,
+    /// The quarantined records that the run has read instead of a source, in this order. Empty unless it is a replay.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub replayed: Vec<ReplayedRecord>,
     /// Set when the run ended while it published. This is the time when a later command completed the publish and wrote this record, in
     /// RFC 3339, UTC.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub completed_at: Option<String>,
+}
+
+/// A record that `runi replay` has taken from the quarantine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayedRecord {
+    /// As `runi replay` lists it.
+    pub id: String,
+    /// The run that has read it from its source.
+    pub run_id: String,
+    pub file: String,
+    /// The number of the record in the file, from 1.
+    pub row: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

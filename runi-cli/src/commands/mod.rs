@@ -24,6 +24,7 @@ mod decrypt;
 mod diff;
 mod docs;
 mod evidence;
+mod erase;
 mod explain;
 mod fix;
 mod fmt;
@@ -42,6 +43,7 @@ mod promote;
 mod ps;
 mod publish;
 mod pull;
+mod replay;
 mod rollback;
 mod run;
 mod runs;
@@ -203,6 +205,10 @@ pub(crate) enum Command {
     Privacy(privacy::PrivacyArgs),
     /// Print an output with its encrypted fields in plain text
     Decrypt(decrypt::DecryptArgs),
+    /// Let mended records from the quarantine go through their scenario again
+    Replay(replay::ReplayArgs),
+    /// Remove the rows of a person from all outputs
+    Erase(erase::EraseArgs),
     /// Print a completion script for your shell
     Completions(completions::CompletionsArgs),
 }
@@ -269,6 +275,8 @@ impl Command {
             Self::Lineage(args) => lineage::exec(args, global, shell),
             Self::Privacy(args) => privacy::exec(args, global, shell),
             Self::Decrypt(args) => decrypt::exec(args, global, shell),
+            Self::Replay(args) => replay::exec(args, global, shell),
+            Self::Erase(args) => erase::exec(args, global, shell),
             Self::Completions(args) => completions::exec(args, shell),
         }
     }

@@ -126,7 +126,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if args.changed.is_some() && selectors.is_empty() {
         shell.status(Tone::Good, "Unchanged", "no scenario has changed");
         if is_json {
-            shell.print_json(&json!({ "runs": [], "not_run": [] }))?;
+            shell.print_json(&json!({ "runs": [], "not_run": [], "quarantined": [] }))?;
         }
         return Ok(Exit::Ok);
     }
@@ -211,7 +211,8 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     }
     if is_json {
         let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
-        shell.print_json(&json!({ "runs": runs, "not_run": summary.not_run }))?;
+        let quarantined: Vec<_> = summary.runs.iter().flat_map(|outcome| &outcome.quarantined).collect();
+        shell.print_json(&json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }))?;
     }
     let recovered = if swept.publishes.refused.is_empty() { Exit::Ok } else { Exit::Refused };
     Ok(summary.blame().or(schedule.problem).map_or(recovered, Exit::from))
@@ -291,7 +292,7 @@ pub(super) fn interrupt_flag() -> Arc<AtomicBool> {
     interrupt
 }
 
-fn print_swept(swept: &SweepReport, shell: &Shell) {
+pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
     if !swept.publishes.completed.is_empty() {
         shell.status(Tone::Note, "Completed", "the outputs of a run that ended while it published them; `runi runs` lists it");
     }
@@ -311,7 +312,7 @@ fn print_swept(swept: &SweepReport, shell: &Shell) {
     }
 }
 
-fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
+pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
     if !is_json {
         shell.print(&to_text(&outcome.record));
     }

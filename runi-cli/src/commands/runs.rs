@@ -122,8 +122,8 @@ fn unknown_scenario(wanted: &str, known: &BTreeSet<String>) -> CommandError {
 
 /// How a run ended, and whether a later command completed its publish.
 fn status(record: &RunRecord) -> String {
-    let status = record.status;
-    if record.completed_at.is_some() { format!("{status} (completed later)") } else { status.to_string() }
+    let status = format!("{}{}", record.status, if record.replayed.is_empty() { "" } else { " (replay)" });
+    if record.completed_at.is_some() { format!("{status} (completed later)") } else { status }
 }
 
 /// Whether the log has earlier and later intervals of a scenario, but not those between them. Another machine may have processed them.

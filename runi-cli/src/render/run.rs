@@ -15,6 +15,9 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     let interval = record.interval.iter().map(|interval| format!(" for {interval}")).collect::<String>();
     let took = duration(record.duration_ms);
     let _ = writeln!(out, "\x1b[1m{}\x1b[0m{interval} {status} in {took}  (run {})", record.scenario, record.run_id);
+    if !record.replayed.is_empty() {
+        let _ = writeln!(out, "  a replay of {} from the quarantine", plural(record.replayed.len() as u64, "record"));
+    }
     for drift in &record.drift {
         let _ = writeln!(out, "  drift at `{}`: {}", drift.source, drift.message);
     }

@@ -86,6 +86,27 @@ fn fields_are_followed_through_other_scenarios_and_raw_quarantines() {
 }
 
 #[test]
+fn examples_of_quarantined_rows_cover_the_rules_and_hide_sensitive_cells() {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"crm\"\n");
+    space.write("herds/crm.herd", "name = \"crm\"\n\n[permissions]\nraw_quarantine = true\n");
+    space.write("contracts/a.contract", "Contract: Person\n  name  string  @pii(name) @mask(redact)\n  age   int64   @range(min=0)\n");
+    let source = "@source(type=csv, path=\"in.csv\", contract=Person) as people";
+    space.write(
+        "features/a.dsl",
+        format!("Feature: A\n\n@herd(crm)\nScenario: A\n  {source}\n  @sink(type=csv, path=\"out.csv\", contract=Person)\n"),
+    );
+    space.write("in.csv", format!("name,age\n{}Annabel,old\nAnnabel\n", "Annabel,-1\n".repeat(50)));
+    let done = space.runi(&["run", "--format", "json"]).exits(0);
+    assert!(!done.stdout.contains("Annabel") && space.contents(".runi/quarantine").values().all(|text| text.len() > 5000));
+    let examples = done.json()["quarantined"].as_array().unwrap().clone();
+    let titles: std::collections::BTreeSet<String> = examples.iter().map(|example| example["titles"].to_string()).collect();
+    assert_eq!((examples.len(), titles.len()), (5, 3), "{examples:?}");
+    assert!(examples.iter().any(|example| example["record"] == r#"{"name":"***","age":"old"}"# && example["line"] == 52));
+    assert!(!space.text(".runi/runs/log.jsonl").contains("***"));
+}
+
+#[test]
 fn a_workspace_without_sensitive_fields_has_an_empty_report() {
     let space = Space::rows("id,name\n1,a\n");
     space.runi(&["privacy"]).exits(0).stdout_has(&["no scenario uses a sensitive field"]);

@@ -47,6 +47,7 @@ pub(crate) use local::{check_inside, data_file, display_path, list_files, no_inp
 pub use object::{StoreSettings, configure_stores};
 pub use postgres::{Login, Postgres};
 
+use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::file_key::FileKeys;
 use crate::run::SecretOrigin;
@@ -103,6 +104,22 @@ pub trait Connector: Debug + Send + Sync {
     /// When the place cannot be written.
     fn add_note(&self, _place: &Target<'_>, _note: &str) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Deletes the rows that `sieve` finds, all at once, or only counts them. Only connectors for databases need this.
+    ///
+    /// # Errors
+    /// When the table exists, but cannot be changed, or a run is writing to it.
+    fn erase(&self, table: &Target<'_>, _sieve: &mut Sieve, _is_preview: bool) -> Result<Found, EngineError> {
+        Err(EngineError::NoConnector { path: table.location.path.clone() })
+    }
+}
+
+/// The names of the files or objects that match a pattern.
+pub(crate) fn find_files(spec: &SourceSpec<'_>) -> Result<Vec<String>, EngineError> {
+    match if spec.location.scheme().is_some() { object::read::list(spec) } else { list_files(spec) } {
+        Err(EngineError::NoInput { .. }) => Ok(Vec::new()),
+        files => Ok(files?.iter().map(|file| file.name.to_string()).collect()),
     }
 }
 

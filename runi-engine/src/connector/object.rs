@@ -6,7 +6,7 @@
 mod errors;
 mod partitions;
 mod parts;
-mod read;
+pub(super) mod read;
 mod write;
 
 pub(crate) use errors::failed_request;

@@ -2,7 +2,7 @@
 
 use super::json::json_value;
 use super::privacy::HIDDEN;
-use super::{Reason, SourcePrivacy, cause, schema};
+use super::{Example, Examples, Reason, SourcePrivacy, cause, schema};
 use crate::error::EngineError;
 use crate::rows::{DELETED, Malformed, Origins, RawCell, Rows};
 use arrow::array::{Array, ArrayRef, Int64Builder, ListBuilder, RecordBatch, StringViewBuilder};
@@ -13,6 +13,7 @@ use rustc_hash::FxHashSet;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 /// The start of the name of a rule for values that cannot be converted.
@@ -25,6 +26,7 @@ pub struct QuarantineBuilder {
     privacy: Arc<SourcePrivacy>,
     /// Whether sensitive cells are shown.
     raw_allowed: bool,
+    examples: Arc<Examples>,
     stage: StringViewBuilder,
     rules: ListBuilder<StringViewBuilder>,
     titles: ListBuilder<StringViewBuilder>,
@@ -82,6 +84,7 @@ impl QuarantineBuilder {
             scenario: scenario.to_owned(),
             privacy: Arc::default(),
             raw_allowed: false,
+            examples: Arc::default(),
             stage: repeated(),
             rules: ListBuilder::with_capacity(repeated(), 0),
             titles: ListBuilder::with_capacity(repeated(), 0),
@@ -107,6 +110,13 @@ impl QuarantineBuilder {
     #[must_use]
     pub fn with_raw_rows(mut self, allowed: bool) -> Self {
         self.raw_allowed = allowed;
+        self
+    }
+
+    /// Offers each row to the examples of a run.
+    #[must_use]
+    pub fn with_examples(mut self, examples: Arc<Examples>) -> Self {
+        self.examples = examples;
         self
     }
 
@@ -136,12 +146,15 @@ impl QuarantineBuilder {
     ) -> Result<(), EngineError> {
         let contract = contract.map(ContractBinding::id);
         for row in selected.set_indices() {
-            let (position, record) = match &rows.origin {
-                Some(origin) => self.source_record(origin, row, sensitive),
-                None => (SourcePosition::default(), self.current_record(&rows.batch, row, sensitive)?),
+            let describe = |is_raw: bool| match &rows.origin {
+                Some(origin) => Ok(self.source_record(origin, row, sensitive, is_raw)),
+                None => Ok::<_, EngineError>((SourcePosition::default(), current_record(&rows.batch, row, sensitive, is_raw)?)),
             };
+            let (position, record) = describe(self.raw_allowed)?;
             let mut reasons = reasons(row);
             record.add_originals(&mut reasons, rows.batch.schema_ref());
+            self.examples
+                .offer(stage, &reasons, || describe(false).map(|(position, record)| self.example(stage, &position, record, &reasons)))?;
             self.push(stage, contract.as_deref(), &position, &record, &reasons);
         }
         Ok(())
@@ -150,14 +163,7 @@ impl QuarantineBuilder {
     /// Quarantines a malformed record. Its text is withheld if the source `has_sensitive` columns and raw rows are not allowed, because any
     /// part of the text may be sensitive.
     pub fn push_malformed(&mut self, source: &str, contract: Option<&ContractBinding>, malformed: &Malformed, has_sensitive: bool) {
-        let withheld = !self.raw_allowed && (has_sensitive || self.privacy.has_sensitive(source));
-        let json = if withheld {
-            json!({ "withheld": "the record may contain sensitive values; use its position to find it" })
-        } else {
-            json!({ "raw": malformed.raw })
-        };
-        let error = if withheld { malformed.error_without_data() } else { &malformed.error };
-        let reason = Reason { rule: "malformed".to_owned(), title: "the record can be parsed".to_owned(), error: error.to_owned() };
+        let is_sensitive = has_sensitive || self.privacy.has_sensitive(source);
         let position = SourcePosition {
             source: Some(source),
             file: Some(self.shown_path(source, &malformed.file)),
@@ -165,8 +171,12 @@ impl QuarantineBuilder {
             line: malformed.line,
         };
         let contract = contract.map(ContractBinding::id);
-        let record = Record { json: json.to_string(), read: Vec::new(), quotes_texts: false };
-        self.push(source, contract.as_deref(), &position, &record, &[reason]);
+        let (record, reasons) = malformed_record(malformed, is_sensitive && !self.raw_allowed);
+        let Ok(()) = self.examples.offer::<Infallible>(source, &reasons, || {
+            let (record, reasons) = malformed_record(malformed, is_sensitive);
+            Ok(self.example(source, &position, record, &reasons))
+        });
+        self.push(source, contract.as_deref(), &position, &record, &reasons);
     }
 
     /// Returns the rows as a batch of [`schema`], and empties the builder. The batch has no unused memory, because it may have to wait
@@ -198,7 +208,13 @@ impl QuarantineBuilder {
         RecordBatch::try_new(schema(), columns).map_err(EngineError::engine("cannot build the quarantine"))
     }
 
-    fn source_record<'a>(&self, origin: &'a Origins, row: usize, sensitive: &FxHashSet<String>) -> (SourcePosition<'a>, Record) {
+    fn source_record<'a>(
+        &self,
+        origin: &'a Origins,
+        row: usize,
+        sensitive: &FxHashSet<String>,
+        is_raw: bool,
+    ) -> (SourcePosition<'a>, Record) {
         let (chunk, record) = (&origin.chunk, origin.record(row));
         let raw = &chunk.raw;
         let (mut json, mut read) = (String::from("{"), Vec::new());
@@ -209,7 +225,7 @@ impl QuarantineBuilder {
             if json.len() > 1 {
                 json.push(',');
             }
-            if !self.raw_allowed && raw.names_are_data() && self.privacy.hides_name(&chunk.source, &cell.column) {
+            if !is_raw && raw.names_are_data() && self.privacy.hides_name(&chunk.source, &cell.column) {
                 hidden_names += 1;
                 push_text(&mut json, &if hidden_names == 1 { HIDDEN.to_owned() } else { format!("{HIDDEN} {hidden_names}") });
             } else {
@@ -218,7 +234,7 @@ impl QuarantineBuilder {
             json.push(':');
             match &cell.text {
                 // Another scenario can have computed the cell, so that its value decides whether it is null.
-                _ if hide && !self.raw_allowed => push_text(&mut json, HIDDEN),
+                _ if hide && !is_raw => push_text(&mut json, HIDDEN),
                 None => json.push_str("null"),
                 // Keep the original text of JSON values, so that numbers do not lose digits.
                 Some(text) if cell.json => json.push_str(text),
@@ -239,17 +255,10 @@ impl QuarantineBuilder {
         if self.raw_allowed { Cow::Borrowed(file) } else { self.privacy.shown_path(source, file) }
     }
 
-    /// The current row of the batch. After a `select`, there is no source record.
-    fn current_record(&self, batch: &RecordBatch, row: usize, sensitive: &FxHashSet<String>) -> Result<Record, EngineError> {
-        let mut object = Map::new();
-        let columns = batch.schema_ref().fields().iter().zip(batch.columns());
-        for (field, column) in columns.filter(|(field, _)| field.name() != DELETED) {
-            // A computed cell can be null because of its value.
-            let is_hidden = !self.raw_allowed && sensitive.contains(field.name());
-            let value = if is_hidden { Value::String(HIDDEN.to_owned()) } else { json_value(column, row)? };
-            object.insert(field.name().clone(), value);
-        }
-        Ok(Record { json: Value::Object(object).to_string(), read: Vec::new(), quotes_texts: false })
+    fn example(&self, stage: &str, position: &SourcePosition<'_>, record: Record, reasons: &[Reason]) -> Example {
+        let (titles, errors) = reasons.iter().map(|reason| (reason.title.clone(), reason.error.clone())).unzip();
+        let (run_id, source) = (self.run_id.clone(), position.source.map(str::to_owned));
+        Example { run_id, stage: stage.to_owned(), titles, errors, source, row: position.row, line: position.line, record: record.json }
     }
 
     fn push(&mut self, stage: &str, contract: Option<&str>, position: &SourcePosition<'_>, record: &Record, reasons: &[Reason]) {
@@ -275,6 +284,30 @@ impl QuarantineBuilder {
         self.record.append_value(&record.json);
         self.rows += 1;
     }
+}
+
+/// The current row of the batch. After a `select`, there is no source record.
+fn current_record(batch: &RecordBatch, row: usize, sensitive: &FxHashSet<String>, is_raw: bool) -> Result<Record, EngineError> {
+    let mut object = Map::new();
+    let columns = batch.schema_ref().fields().iter().zip(batch.columns());
+    for (field, column) in columns.filter(|(field, _)| field.name() != DELETED) {
+        // A computed cell can be null because of its value.
+        let is_hidden = !is_raw && sensitive.contains(field.name());
+        let value = if is_hidden { Value::String(HIDDEN.to_owned()) } else { json_value(column, row)? };
+        object.insert(field.name().clone(), value);
+    }
+    Ok(Record { json: Value::Object(object).to_string(), read: Vec::new(), quotes_texts: false })
+}
+
+fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reason; 1]) {
+    let json = if is_withheld {
+        json!({ "withheld": "the record may contain sensitive values; use its position to find it" })
+    } else {
+        json!({ "raw": malformed.raw })
+    };
+    let error = if is_withheld { malformed.error_without_data() } else { &malformed.error };
+    let reason = Reason { rule: "malformed".to_owned(), title: "the record can be parsed".to_owned(), error: error.to_owned() };
+    (Record { json: json.to_string(), read: Vec::new(), quotes_texts: false }, [reason])
 }
 
 /// Adds a text to JSON.

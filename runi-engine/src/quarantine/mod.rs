@@ -9,17 +9,21 @@
 
 mod builder;
 mod cause;
+mod examples;
 pub(crate) mod json;
 mod privacy;
 
 pub use builder::QuarantineBuilder;
+pub use examples::{Example, Examples};
 pub use json::flatten;
+pub(crate) use privacy::HIDDEN;
 pub use privacy::SourcePrivacy;
 
 use crate::error::EngineError;
+use crate::record::cluster_state;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use runi_model::ir::Format;
+use runi_model::ir::{Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode};
 use std::sync::Arc;
 
 /// Why a row was quarantined.
@@ -31,6 +35,37 @@ pub struct Reason {
     pub title: String,
     /// The actual value. Never contains sensitive values.
     pub error: String,
+}
+
+/// Where a run writes its quarantine if the scenario has no sink for it.
+pub(crate) fn default_location(slug: &str, run_id: &str) -> Location {
+    below("", slug, run_id)
+}
+
+/// The patterns for the files of all runs at [`default_location`]: those of the workspace, and those of a cluster.
+pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [Location; 2] {
+    ["", &cluster_state(project, pipeline)].map(|state| below(state, &pipeline.slug, "*"))
+}
+
+fn below(state: &str, slug: &str, run_id: &str) -> Location {
+    Location::new(format!(".runi/{state}quarantine/{slug}/{run_id}.jsonl"), Format::Json { compression: Compression::None })
+}
+
+/// The sink for a file at [`default_location`].
+pub(crate) fn default_sink(location: Location) -> SinkNode {
+    SinkNode {
+        name: "quarantine".to_owned(),
+        input: NodeId(0),
+        route: Route::Invalid,
+        location,
+        mode: WriteMode::OVERWRITE,
+        contract: None,
+        partition: Vec::new(),
+        metadata: false,
+        deletion_vectors: false,
+        columns: Vec::new(),
+        origin: Origin::default(),
+    }
 }
 
 /// The columns of the quarantine in a format, which may not support lists.

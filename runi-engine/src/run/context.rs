@@ -5,7 +5,7 @@ use super::slices::{Remote, StepSlice};
 use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::mask::MaskKeys;
-use crate::quarantine::{QuarantineBuilder, SourcePrivacy};
+use crate::quarantine::{Examples, QuarantineBuilder, SourcePrivacy};
 use crate::record::LastOutputs;
 use crate::sink::Claims;
 use crate::source::{Comparison, ReadBefore};
@@ -39,6 +39,7 @@ pub(crate) struct RunContext {
     pub(crate) slices: BTreeMap<String, StepSlice>,
     pub(crate) mask_keys: MaskKeys,
     pub(crate) raw_quarantine: bool,
+    pub(crate) examples: Arc<Examples>,
     /// Whether the run is added to the run log.
     pub(crate) recorded: bool,
     /// Which cells of the source records may be shown.
@@ -65,7 +66,10 @@ impl RunContext {
     }
 
     pub(crate) fn quarantine(&self) -> QuarantineBuilder {
-        QuarantineBuilder::new(&self.run_id, &self.scenario).with_sources(Arc::clone(&self.privacy)).with_raw_rows(self.raw_quarantine)
+        QuarantineBuilder::new(&self.run_id, &self.scenario)
+            .with_sources(Arc::clone(&self.privacy))
+            .with_raw_rows(self.raw_quarantine)
+            .with_examples(Arc::clone(&self.examples))
     }
 
     pub(crate) fn compile(&self, sql: &str, schema: &SchemaRef, bindings: &Bindings) -> Result<CompiledExpr, EngineError> {

@@ -108,7 +108,7 @@ pub(crate) fn finish(
     move_positions(pipeline, context, executor, record)?;
     context.check()?;
     let holds = !record.has_failed_checks();
-    let mut batch = batch(pipeline, context, &record.inputs)?;
+    let mut batch = if record.replayed.is_empty() { batch(pipeline, context, &record.inputs)? } else { unknown_batch(pipeline, context) };
     if !holds {
         return publish(pipeline, with_rows(quarantined), RunStatus::Failed, &batch, context, record, journal);
     }

@@ -1,5 +1,6 @@
 //! The identity of the batch that a run processes.
 
+use super::Rewrites;
 use super::context::RunContext;
 use crate::digest;
 use crate::error::EngineError;
@@ -33,6 +34,14 @@ pub(crate) fn identity(
         return Ok(None);
     }
     let mut written = last.update(root)?;
+    let rewrites = Rewrites::load(root)?;
+    // An input that has only lost the rows of a person is still the same.
+    let original = |input: &FileRecord| {
+        let is_written = |digest: &&String| written.by_path.get(place(pipeline, input)).is_some_and(|(last, _)| last == *digest);
+        let digest = rewrites.history(&input.digest).find(is_written).or_else(|| rewrites.history(&input.digest).last());
+        FileRecord { digest: digest.unwrap_or(&input.digest).clone(), ..input.clone() }
+    };
+    let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
     crate::sink::add_partition_files(&mut written.by_path, inputs);
     let (mut read, mut scenarios) = (Vec::new(), vec![scenario_digest(pipeline)]);
     for input in inputs {
@@ -46,7 +55,7 @@ pub(crate) fn identity(
     Ok(Some(BatchRecord { inputs: hash(&(read, &pipeline.variables)), scenario: hash(&scenarios) }))
 }
 
-/// The batch of a run that only publishes its quarantine.
+/// The batch of a run that only publishes its quarantine, or of a replay.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch {
     let reads_itself = pipeline.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
     let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));

@@ -27,6 +27,7 @@ mod progress;
 mod promote;
 mod quarantine_writer;
 mod query;
+mod rewrites;
 mod secret;
 mod shown;
 mod since;
@@ -42,19 +43,21 @@ mod turn;
 mod unstorable;
 mod verdict;
 
+pub(crate) use build::written_schema;
 pub use identity::scenario_digest;
 pub(crate) use identity::series;
 pub use progress::Progress;
 pub use promote::Promotion;
+pub(crate) use rewrites::{Reader, Rewrites};
 pub use secret::{GivenSecret, SecretOrigin, SecretOrigins, encryption_key};
-pub(crate) use secret::{password, read_secret};
+pub(crate) use secret::{existing_key, password, read_secret};
 pub use slices::{Connection, StepSlice, serve_step};
 pub use turn::Turn;
 
 use crate::alerts;
 use crate::connector::Connectors;
 use crate::error::EngineError;
-use crate::quarantine::SourcePrivacy;
+use crate::quarantine::{Example, Examples, SourcePrivacy};
 use crate::record::{LastOutputs, RunLog};
 use crate::sink::{Claims, PublishJournal, Unfinished};
 use crate::source::{OpenSource, ReadOptions};
@@ -67,7 +70,7 @@ use quarantine_writer::QuarantineWriter;
 use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RecordFormat};
-use runi_model::record::{RunError, RunRecord, RunStatus};
+use runi_model::record::{ReplayedRecord, RunError, RunRecord, RunStatus};
 use sink_writer::SinkWriter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -89,6 +92,8 @@ pub struct RunOptions {
     pub anew: bool,
     /// Whether sources with `since=` read everything.
     pub reads_all: bool,
+    /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added whatever earlier runs have read.
+    pub replayed: Vec<ReplayedRecord>,
     /// The connectors for sources and sinks.
     pub connectors: Connectors,
     /// The number of workers per source. `None` means one per core, or a single one for small inputs. With a single worker, the outputs
@@ -131,6 +136,7 @@ impl RunOptions {
             again: BTreeSet::new(),
             anew: false,
             reads_all: false,
+            replayed: Vec::new(),
             connectors: Connectors::default(),
             workers: None,
             memory_limit: 1 << 30,
@@ -157,6 +163,8 @@ pub struct RunOutcome {
     pub error: Option<EngineError>,
     /// An error of the run log. It does not affect the status of the run.
     pub log_error: Option<EngineError>,
+    /// Some of the quarantined rows, with different reasons.
+    pub quarantined: Vec<Example>,
 }
 
 /// A single worker is used if the inputs are not larger than this in total.
@@ -194,12 +202,14 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
         unwritten: Vec::new(),
         artifact: options.artifact.clone(),
         promoted: None,
+        replayed: options.replayed.clone(),
         completed_at: None,
     };
     let span = spans::run(&record);
     let _inside = span.enter();
-    let mut journal = None;
-    let result = timeout::limited(pipeline.timeout, options, |options| attempt(pipeline, options, clock, &mut record, &mut journal));
+    let (mut journal, examples) = (None, Arc::<Examples>::default());
+    let result =
+        timeout::limited(pipeline.timeout, options, |options| attempt(pipeline, options, clock, &examples, &mut record, &mut journal));
     record.status = match &result {
         Ok(()) if !record.has_failed_checks() => RunStatus::Succeeded,
         Err(EngineError::Interrupted) => RunStatus::Interrupted,
@@ -233,7 +243,7 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
     }
-    RunOutcome { record, error, log_error }
+    RunOutcome { record, error, log_error, quarantined: examples.take() }
 }
 
 fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
@@ -250,6 +260,7 @@ fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
     clock: RunClock,
+    examples: &Arc<Examples>,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
@@ -280,6 +291,7 @@ fn attempt(
         slices: options.slices.clone(),
         mask_keys,
         raw_quarantine: pipeline.raw_quarantine,
+        examples: Arc::clone(examples),
         recorded: options.recorded,
         privacy: Arc::new(SourcePrivacy::new(pipeline)),
         interrupt: Arc::clone(&options.interrupt),
@@ -355,7 +367,7 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError>
     }
     let unfinished = crate::sink::recover(&options.root, &options.connectors)?.unfinished;
     let found = unfinished.into_iter().find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
-    found.map_or(Ok(()), |unfinished| Err(EngineError::Unfinished(unfinished)))
+    found.map_or_else(|| Rewrites::recover(&pipeline.environment, options), |unfinished| Err(EngineError::Unfinished(unfinished)))
 }
 
 /// Whether a pipeline reads or writes an output of a publish that cannot be completed.

@@ -97,7 +97,7 @@ impl Start {
                 ahead.push((sink.name.clone(), added.files.into_keys().chain(added.values.into_keys()).chain(searched).collect()));
             }
         }
-        let read = ReadBefore::new(read, SourcePrivacy::new(pipeline));
+        let read = ReadBefore::new(read, SourcePrivacy::new(pipeline), &options.root);
         Ok(Some(Self { read, id, inputs: inputs.filter(|_| ahead.is_empty()), found, ahead, reads_all: options.reads_all }))
     }
 

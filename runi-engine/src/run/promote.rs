@@ -11,15 +11,12 @@ use crate::quarantine;
 use crate::record::{LastOutputs, RunLog, rfc3339};
 use crate::run::RunOptions;
 use crate::sink::{Batch, Running, SinkSpec, Staged, directory_digest};
-use crate::source::{ReadOptions, SourceSpec};
-use crate::sql::types::from_arrow;
+use crate::source::{ReadOptions, SourceSpec, contract_of};
 use chrono::{DateTime, Utc};
-use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
+use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::ir::{Pipeline, Route, SinkNode};
 use runi_model::record::RunRecord;
-use runi_model::types::DataType;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The outputs of a run that another environment gets.
@@ -111,13 +108,8 @@ impl Promotion<'_> {
     /// Reads an output as the run has written it, and writes it to its new place.
     fn copy(&self, sink: &SinkNode, run_id: &str, options: &RunOptions) -> Result<Staged, EngineError> {
         let schema = if sink.route == Route::Invalid { quarantine::schema_for(&sink.location.format)? } else { written_schema(sink) };
-        let field =
-            |field: &Arc<arrow::datatypes::Field>| Field::new(field.name(), from_arrow(field.data_type()).unwrap_or(DataType::String));
-        let contract = Contract {
-            fields: schema.fields().iter().map(field).collect(),
-            drift: DriftPolicy { extra: OnFail::Fail, ..DriftPolicy::default() },
-            ..Contract::new(&sink.name)
-        };
+        let contract =
+            Contract { drift: DriftPolicy { extra: OnFail::Fail, ..DriftPolicy::default() }, ..contract_of(&sink.name, &schema) };
         let location = self.place.of(&sink.location);
         let key = options.connectors.key(&location)?;
         let written = SourceSpec {

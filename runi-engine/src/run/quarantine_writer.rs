@@ -7,7 +7,7 @@ use crate::connector::Sink;
 use crate::error::EngineError;
 use crate::sink::{SinkSpec, Staged};
 use arrow::array::RecordBatch;
-use runi_model::ir::{Compression, Format, Location, Pipeline, Route, WriteMode};
+use runi_model::ir::{Format, Location, Pipeline, Route, WriteMode};
 use runi_model::record::StageKind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,8 +131,8 @@ impl WriterThread {
 
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
         if self.open.is_empty() {
-            let path = format!(".runi/quarantine/{}/{}.jsonl", self.slug, self.context.run_id);
-            self.open("quarantine", &Location::new(path, Format::Json { compression: Compression::None }), &WriteMode::OVERWRITE)?;
+            let sink = crate::quarantine::default_sink(crate::quarantine::default_location(&self.slug, &self.context.run_id));
+            self.open(&sink.name, &sink.location, &sink.mode)?;
         }
         // The rows share one copy of each title, but an output needs a copy for each row.
         for batch in divide(batch, usize::MAX) {

@@ -73,6 +73,20 @@ pub fn encryption_key(reference: &str, origins: &SecretOrigins, root: &Path) -> 
     Ok(if is_test { EncryptionKey::for_tests(&secret) } else { EncryptionKey::new(&secret) })
 }
 
+/// Finds a key with which outputs were written. A new one would match nothing, so none is generated.
+pub(crate) fn existing_key(reference: &str, origins: &SecretOrigins, root: &Path) -> Result<Zeroizing<Vec<u8>>, EngineError> {
+    if origins.get(reference) == Some(&SecretOrigin::Generated) && !state::readable_path(root, &generated_name(reference))?.exists() {
+        let message = "this workspace has not generated it; use the workspace that has written the outputs".to_owned();
+        return Err(EngineError::Secret { reference: reference.to_owned(), message });
+    }
+    find(reference, origins, root)
+}
+
+/// The file of a generated key, in `.runi`.
+fn generated_name(reference: &str) -> String {
+    format!("secrets/{}", blake3::hash(reference.as_bytes()).to_hex())
+}
+
 /// Finds a password. It must be defined, because a generated one opens nothing.
 pub(crate) fn password(reference: &str, origins: &SecretOrigins, root: &Path) -> Result<Zeroizing<Vec<u8>>, EngineError> {
     read_secret(reference, origins.get(reference).filter(|origin| **origin != SecretOrigin::Generated), root)
@@ -119,8 +133,7 @@ fn generated(reference: &str, root: &Path, fail: &dyn Fn(String) -> EngineError)
         )
     })?;
     let seal = |key: &[u8]| owner.seal("secret", &[reference.as_bytes(), b"\0", key].concat());
-    let name = blake3::hash(reference.as_bytes()).to_hex();
-    let path = state::writable_path(root, &format!("secrets/{name}"))?;
+    let path = state::writable_path(root, &generated_name(reference))?;
     let read_key = || -> std::io::Result<Option<Vec<u8>>> {
         let text = std::fs::read(&path)?;
         let (key, given) = text.trim_ascii_end().split_at_checked(KEY_LENGTH).unwrap_or((text.as_slice(), &[][..]));

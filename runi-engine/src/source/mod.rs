@@ -26,6 +26,7 @@ pub(crate) mod postgres;
 mod read_before;
 mod text;
 mod typed;
+mod whole;
 
 pub use comparison::{Comparator, Comparison};
 pub use drift::Drift;
@@ -34,6 +35,7 @@ pub use read_before::ReadBefore;
 pub(crate) use read_before::{Read, Seen};
 pub use text::decompressed;
 pub(crate) use typed::{footers, open_table};
+pub(crate) use whole::{contract_of, drain, read_all};
 
 use crate::connector::{DataFile, FileKey};
 use crate::error::EngineError;

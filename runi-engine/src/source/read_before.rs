@@ -3,10 +3,12 @@
 use crate::connector::DataFile;
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
+use crate::run::Rewrites;
 use crate::{digest, lock};
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,13 +44,15 @@ impl Read {
 pub struct ReadBefore {
     pub(crate) read: Read,
     privacy: SourcePrivacy,
+    /// The workspace.
+    root: PathBuf,
     /// The files that seemed to be newer than the run that has read them, but still have the same content.
     confirmed: Mutex<BTreeSet<String>>,
 }
 
 impl ReadBefore {
-    pub(crate) fn new(read: Read, privacy: SourcePrivacy) -> Self {
-        Self { read, privacy, confirmed: Mutex::default() }
+    pub(crate) fn new(read: Read, privacy: SourcePrivacy, root: &Path) -> Self {
+        Self { read, privacy, root: root.to_owned(), confirmed: Mutex::default() }
     }
 
     /// The newest version of a Delta table that a run has read, and when this run ended.
@@ -61,9 +65,10 @@ impl ReadBefore {
 
     /// Leaves out the files that a run has read. `source` is the name of the view.
     pub(super) fn new_files(&self, source: &str, files: Vec<DataFile>) -> Result<Vec<DataFile>, EngineError> {
-        let mut new = Vec::new();
+        // An erasure may have changed one of these files just now, so this comes after they are listed.
+        let (rewrites, mut new) = (Rewrites::load(&self.root)?, Vec::new());
         for file in files {
-            if !self.has(source, &file)? {
+            if !self.has(source, &file, &rewrites)? {
                 new.push(file);
             }
         }
@@ -92,18 +97,18 @@ impl ReadBefore {
     }
 
     /// Whether a run has read this file as it is now. Only a file that was changed since is read, to compare its content.
-    fn has(&self, source: &str, file: &DataFile) -> Result<bool, EngineError> {
+    fn has(&self, source: &str, file: &DataFile, rewrites: &Rewrites) -> Result<bool, EngineError> {
         if self.is_hidden(source, &file.name) {
-            return Ok(self.read.files.contains_key(&hidden_name(&file.name, &content(file)?)));
+            return Ok(rewrites.history(&content(file)?).any(|content| self.read.files.contains_key(&hidden_name(&file.name, content))));
         }
         let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else { return Ok(false) };
         if *bytes != file.bytes {
-            return Ok(false);
+            return Ok(rewrites.has_changed(digest) && rewrites.history(&content(file)?).any(|content| content == digest));
         }
         if file.changed_at().is_some_and(|changed| changed < time(*at)) {
             return Ok(true);
         }
-        let is_same = content(file)? == *digest;
+        let is_same = rewrites.history(&content(file)?).any(|content| content == digest);
         if is_same {
             lock(&self.confirmed).insert(file.name.to_string());
         }

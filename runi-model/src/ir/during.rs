@@ -1,8 +1,16 @@
 //! The pipeline of one interval.
 
-use super::{NodeKind, Pipeline};
+use super::{Location, NodeKind, Pipeline};
 use crate::interval::Interval;
 use crate::sql::Bindings;
+
+impl Location {
+    /// The pattern for the paths of all intervals.
+    #[must_use]
+    pub fn of_all_intervals(&self) -> Self {
+        Self { path: self.path.replace("${start}", "*").replace("${end}", "*"), ..self.clone() }
+    }
+}
 
 impl Pipeline {
     /// The pipeline for one hour, day or month: its paths and its SQL have the values of `start` and `end`.

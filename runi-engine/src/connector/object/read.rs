@@ -40,7 +40,7 @@ pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFil
 }
 
 /// The objects of a source, sorted by path.
-pub(super) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineError> {
+pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineError> {
     let address = spec.location.path.as_str();
     let failed = |error| EngineError::io("read", address)(error);
     let is_pattern = is_glob(address);

@@ -6,6 +6,7 @@
 use super::catalog::{self, Relation};
 use super::changes::Changes;
 use super::columns::{self, StagedColumn};
+use super::erase::ERASED;
 use super::session::{Session, StagedRows};
 use super::state::{self, MASK_KEY, Position, STATE};
 use super::{Table, literal};
@@ -140,7 +141,9 @@ impl Load {
             Decision::Write => {}
         }
         if let Some(earlier) = self.replaces {
-            let count = session.query(format!("select count(*) from {} where {}", self.table, of_load(earlier)), &[])?;
+            let erased = format!("select count(*) from {STATE}.loads where target = $1 and series = '{ERASED}{}'", earlier.number);
+            let count = format!("select count(*) + ({erased}) from {} where {}", self.table, of_load(earlier));
+            let count = session.query(count, &[&self.table.to_string()])?;
             let count: i64 = count.first().map_or(Ok(0), |row| row.try_get(0)).map_err(failed)?;
             if count != earlier.rows && !self.again {
                 let why = "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run \

@@ -8,6 +8,7 @@ mod changes;
 mod claim;
 mod columns;
 mod definition;
+mod erase;
 mod load;
 mod read;
 mod session;
@@ -18,6 +19,7 @@ mod transaction;
 mod write;
 
 use super::{Connector, Sink, Target};
+use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::run::SecretOrigins;
 use crate::sink::{Ending, SinkSpec};
@@ -150,6 +152,11 @@ impl Connector for Postgres {
         let (connection, table) = parts(target.location)?;
         let session = self.0.session(connection, "read", &target.location.path)?;
         state::position(&session, &table, &state::series(target.series, ""), "position")
+    }
+
+    fn erase(&self, target: &Target<'_>, sieve: &mut Sieve, is_preview: bool) -> Result<Found, EngineError> {
+        let (connection, table) = parts(target.location)?;
+        erase::erase(&self.0, connection, &target.location.path, &table, sieve, is_preview)
     }
 
     fn notes(&self, target: &Target<'_>) -> Result<Vec<String>, EngineError> {

@@ -71,6 +71,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         evaluation: RunClock::now().into(),
         mask_keys: crate::mask::MaskKeys::default(),
         raw_quarantine: false,
+        examples: Arc::default(),
         recorded: false,
         privacy: Arc::default(),
         interrupt: Arc::new(AtomicBool::new(false)),

@@ -62,6 +62,9 @@ pub(super) enum Purpose {
     Write,
     /// Small files become larger ones with the same rows.
     Compact,
+    /// Files are written again without the rows of a person. Readers that follow the log must not take the other rows for new ones, so
+    /// the entry says that no data changes.
+    Erase,
     /// The table gets the rows of this earlier version.
     Restore(u64),
 }
@@ -253,7 +256,7 @@ impl Change {
                 let (actions, operation) = self.write(state, adds.map(Action::Add).collect())?;
                 (actions, operation, Vec::new())
             }
-            Purpose::Compact => {
+            Purpose::Compact | Purpose::Erase => {
                 let mut actions = self.removals(state, false);
                 let is_replaced = |file: &LogicalFileView| self.replaced.contains(&*file.path());
                 if actions.len() != self.replaced.len() || state.log_data().iter().filter(is_replaced).count() != self.replaced.len() {
@@ -262,7 +265,11 @@ impl Change {
                 actions.extend(self.settings(state)?);
                 let added = adds.map(|add| Action::Add(Add { data_change: false, ..add }));
                 let target_size = i64::try_from(state.table_config().target_file_size().get()).unwrap_or(i64::MAX);
-                (actions.into_iter().chain(added).collect(), DeltaOperation::Optimize { predicate: None, target_size }, Vec::new())
+                let operation = match self.purpose {
+                    Purpose::Erase => DeltaOperation::Delete { predicate: None },
+                    _ => DeltaOperation::Optimize { predicate: None, target_size },
+                };
+                (actions.into_iter().chain(added).collect(), operation, Vec::new())
             }
             Purpose::Restore(version) => {
                 let Undo { removed, added, metadata, marks, .. } = Undo::plan(found, version).await?;

@@ -3,6 +3,7 @@
 mod commit;
 mod compact;
 mod data_file;
+mod erase;
 mod history;
 mod old_files;
 mod parts;

@@ -31,13 +31,19 @@ impl Part {
 
 /// The parts of a file, in the order of its rows and without the deleted ones. It has one part if it has never been combined with others.
 pub(super) fn parts(file: &OldFile) -> Vec<Part> {
+    parts_without(file, &BooleanBuffer::new_unset(file.stored_rows()))
+}
+
+/// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can still be replaced.
+pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part> {
     let stored = noted(file.metadata()).unwrap_or_else(|| vec![Part(file_id(&file.name), file.stored_rows())]);
     let mut start = 0;
     let remaining = stored.into_iter().map(|Part(id, rows)| {
         let deleted = file.deleted.count_in(start..start + rows);
+        let erased = erased.slice(start, rows).count_set_bits();
         start += rows;
         // A part that has lost rows cannot be replaced, because newer versions of these rows may be in other files.
-        Part(id.filter(|_| deleted == 0), rows - deleted)
+        Part(id.filter(|_| deleted == 0), rows - deleted - erased)
     });
     remaining.collect()
 }

@@ -81,7 +81,7 @@ pub struct TableVersion {
 #[derive(Debug)]
 pub struct ExistingTable {
     root: PathBuf,
-    table: Table,
+    pub(super) table: Table,
     interrupt: Arc<AtomicBool>,
 }
 
@@ -176,9 +176,13 @@ impl ExistingTable {
         self.write(task).map_err(|error| self.failed(error))
     }
 
-    fn write(&self, task: Task<'_>) -> Result<TableChange, EngineError> {
+    pub(super) fn claim(&self) -> Result<Staging, EngineError> {
         let place = if address(&self.table.path).is_some() { &self.root } else { &self.table.path };
-        let mut staging = Staging::open(&self.root, Arc::clone(&self.interrupt), Claims::default(), &self.table.path, place)?;
+        Staging::open(&self.root, Arc::clone(&self.interrupt), Claims::default(), &self.table.path, place)
+    }
+
+    fn write(&self, task: Task<'_>) -> Result<TableChange, EngineError> {
+        let mut staging = self.claim()?;
         let change = self.preview(task)?;
         let rewritten = |table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging| {
             let files = groups.iter().map(|group| table.combine(group, staging)).collect::<Result<_, EngineError>>()?;
@@ -215,17 +219,29 @@ impl ExistingTable {
                 Change::upkeep(&self.table, Purpose::Restore(version), Vec::new(), Default::default())
             }
         };
-        let staged = StagedUpkeep { table: self.table.clone(), change: Some(planned), staging };
-        let outputs = vec![(self.table.sink.clone(), Box::new(staged) as _)];
-        let (outcome, journal) = publish(&self.root, &Connectors::default(), outputs, &Batch::default(), None)?;
-        journal.remove();
-        match outcome.unwritten.first() {
-            Some(output) => Err(EngineError::sink(&self.table.sink, format!("the table {}", output.reason.message().unwrap_or_default()))),
-            None => Ok(change),
-        }
+        self.commit(planned, staging, &Connectors::default(), || Ok(change))
     }
 
-    async fn load(&self) -> DeltaResult<DeltaTable> {
+    /// Publishes a change, and calls `then` while the table is still claimed.
+    pub(super) fn commit<T>(
+        &self,
+        change: Change,
+        staging: Staging,
+        connectors: &Connectors,
+        then: impl FnOnce() -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let staged = StagedUpkeep { table: self.table.clone(), change: Some(change), staging };
+        let outputs = vec![(self.table.sink.clone(), Box::new(staged) as _)];
+        let (outcome, journal) = publish(&self.root, connectors, outputs, &Batch::default(), None)?;
+        let done = match outcome.unwritten.first() {
+            Some(output) => Err(EngineError::sink(&self.table.sink, format!("the table {}", output.reason.message().unwrap_or_default()))),
+            None => then(),
+        };
+        journal.remove();
+        done
+    }
+
+    pub(super) async fn load(&self) -> DeltaResult<DeltaTable> {
         load(&self.table.path).await?.ok_or_else(|| deltalake_core::DeltaTableError::generic("the table does not exist any more"))
     }
 

@@ -1,0 +1,173 @@
+"""Erases a person, and replays records. Called by `.ci/erasure`.
+
+Afterwards, no file has the person, whichever version it belongs to, and all other rows are as before.
+"""
+
+import argparse
+import gzip
+import io
+import json
+import os
+
+import duckdb
+import pyarrow.ipc
+import pyarrow.parquet
+from deltalake import DeltaTable
+
+from buckets import S3
+from workspace import Workspace, delta, manifest, run_together, sql
+
+# She has the lowest address and the highest number, so the statistics of Delta have both.
+EMAIL, ID = "ann@example.com", 987654321
+
+CONTRACTS = """Contract: Customer
+  @version(1.0.0)
+  @owner(tests)
+  @key(id)
+
+  id     int64   @required
+  email  string  @pii(email) @access(support)
+  note   string
+  tier   int64   @range(min=0)
+
+Contract: Order
+  @version(1.0.0)
+  @owner(tests)
+  @references(customer, Customer.id, on_fail=warn)
+
+  customer  int64           @required
+  amount    decimal(10, 2)  @range(min=0)
+  at        timestamp(UTC)
+  tags      list<string>
+"""
+
+FEATURE = """Feature: Shop
+
+Scenario: Customers
+  @source(type=csv, path="in/customers.csv", contract=Customer) as customers
+  @sink(type=delta, path="out/merged", contract=Customer, mode=merge, deletion_vectors=true)
+  @sink(type=delta, path="out/overwritten", contract=Customer)
+  @sink(type=postgres, connection=shop, table="erasure.customers", contract=Customer, mode=merge)
+  @sink(type=csv, path="out/customers.csv.gz", contract=Customer)
+  @sink(type=arrow, path="out/customers.arrow", contract=Customer)
+
+Scenario: Copy
+  @source(type=delta, path="out/merged", contract=Customer) as customers
+  @sink(type=delta, path="s3://bucket/erasure/table", contract=Customer)
+  @sink(type=parquet, path="s3://bucket/erasure/parts", contract=Customer, partition=tier)
+
+Scenario: Orders
+  @source(type=json, path="in/${start}.jsonl", contract=Order) as orders
+  @interval(day)
+  @sink(type=delta, path="out/orders", contract=Order, mode=append)
+  @sink(type=postgres, connection=shop, table="erasure.orders", contract=Order, mode=append)
+  @sink(type=json, path="out/orders-${start}.jsonl", contract=Order)
+  @sink(type=csv, path="s3://bucket/erasure/orders-${start}.csv", contract=Order)
+  @sink(type=postgres, connection=shop, table="erasure.invalid", on=invalid, mode=append)
+  @sink(type=delta, path="out/invalid", on=invalid, mode=append)
+"""
+
+DAYS = ["--start", "2026-01-01", "--end", "2026-01-02"]
+
+
+def workspace(args, root, name, files):
+    sql(f"drop schema if exists {name} cascade; create schema {name}")
+    settings = args.bucket.settings | {"SHOP_PASSWORD": os.environ["PGPASSWORD"]}
+    return Workspace(args.runi, root, {"Runi.toml": manifest(name, args.url), "contracts/shop.contract": CONTRACTS} | files, settings)
+
+
+def orders(customers):
+    rows = [{"customer": id, "amount": amount, "at": "2026-01-01T10:00:00.5Z", "tags": ["a", None]} for id in customers for amount in (1.5, -1)]
+    return "".join(json.dumps(row) + "\n" for row in rows)
+
+
+def text_of(name, data):
+    """The bytes of a file, and what its format has compressed."""
+    if name.endswith(".parquet"):
+        return repr(data) + repr(pyarrow.parquet.read_table(io.BytesIO(data)).to_pylist())
+    if name.endswith(".arrow"):
+        return repr(data) + repr(pyarrow.ipc.open_file(data).read_all().to_pylist())
+    return repr(gzip.decompress(data) if name.endswith(".gz") else data)
+
+
+def is_hers(text):
+    return EMAIL in text or str(ID) in text
+
+
+def all_rows(args, root):
+    tables = [root / "out" / name for name in ("merged", "overwritten", "orders", "invalid")] + ["s3://bucket/erasure/table"]
+    rows = {str(table): delta(table, args.bucket.reader).to_pylist() for table in tables}
+    rows |= {table: sql(f"select * from erasure.{table}").splitlines() for table in ("customers", "orders", "invalid")}
+    for files in ("customers.csv.gz", "orders-*.jsonl"):
+        rows[files] = duckdb.connect().sql(f"select columns(*)::text from '{root}/out/{files}'").fetchall()
+    rows["arrow"] = pyarrow.ipc.open_file((root / "out/customers.arrow").read_bytes()).read_all().to_pylist()
+    rows["objects"] = [line for key in args.bucket.keys("erasure/orders-") for line in args.bucket.get(key).splitlines()]
+    parts = [pyarrow.parquet.read_table(io.BytesIO(args.bucket.get(key))) for key in args.bucket.keys("erasure/parts/")]
+    rows["parts"] = [row for part in parts for row in part.to_pylist()]
+    return {name: sorted(map(repr, found)) for name, found in rows.items()}
+
+
+def nothing_remains(args, root):
+    notes = ["", '""', "a b"]
+    others = "".join(f"{id},user{id}@example.com,{notes[id % 3]},{id % 2}\n" for id in range(20))
+    files = {"features/shop.dsl": FEATURE, "in/2026-01-01.jsonl": orders([1, ID, 2]), "in/2026-01-02.jsonl": orders([ID])}
+    space = workspace(args, root, "erasure", files)
+    space.write("in/customers.csv", f"id,email,note,tier\n{ID},{EMAIL},,7\n{others}")
+    space.run("run", *DAYS)
+    # A deletion vector hides her first row, and the log gets a checkpoint.
+    DeltaTable(root / "out/overwritten").create_checkpoint()
+    space.write("in/customers.csv", f"id,email,note,tier\n{ID},{EMAIL},moved,7\n1,user1@example.com,,1\n")
+    space.run("run", "customers", "copy")
+    before = all_rows(args, root)
+    for name in ("customers.csv", "2026-01-01.jsonl", "2026-01-02.jsonl"):
+        space.write(f"in/{name}", "".join(line for line in space.read(f"in/{name}").splitlines(True) if not is_hers(line)))
+
+    space.run("erase", f"Customer.email={EMAIL}", "--yes")
+    after = all_rows(args, root)
+    for name, rows in before.items():
+        assert any(map(is_hers, rows)) and after[name] == [row for row in rows if not is_hers(row)], (name, rows, after[name])
+    stored = {str(path): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+    stored |= {key: args.bucket.get(key) for key in args.bucket.keys("erasure/")}
+    assert not [name for name, data in stored.items() if is_hers(name + text_of(name, data))]
+
+    space.write("in/2026-01-02.jsonl", orders([3]))
+    space.run("run", "orders", *DAYS, "--again")
+    assert sorted(delta(root / "out/orders")["customer"].to_pylist()) == [1, 2, 3]
+    assert sql("select customer from erasure.orders order by 1").split() == ["1", "2", "3"]
+
+
+REPLAY = """Feature: Replay
+
+Scenario: Orders
+  @source(type=json, path="in/*.jsonl", contract=Order, since=last) as orders
+  @sink(type=postgres, connection=shop, table="replay.orders", contract=Order, mode=append)
+  @sink(type=delta, path="s3://bucket/replay/orders", contract=Order, mode=append)
+  @sink(type=postgres, connection=shop, table="replay.invalid", on=invalid, mode=append)
+"""
+
+
+def replays_add_once(args, root):
+    space = workspace(args, root, "replay", {"features/replay.dsl": REPLAY, "in/a.jsonl": orders([1])})
+    space.run("run")
+    space.run("replay", "orders", "--export", "mended.jsonl")
+    space.write("mended.jsonl", space.read("mended.jsonl").replace('"-1"', '"1.5"'))
+    for process in [space.start("replay", "orders", "--from", "mended.jsonl") for _ in range(3)]:
+        space.finish(process)
+    space.write("in/b.jsonl", orders([2]))
+    space.run("run")
+    assert sql("select customer, count(*) from replay.orders group by customer, amount, at, tags order by 1").split() == ["1|2", "2|1"]
+    assert sorted(delta("s3://bucket/replay/orders", args.bucket.reader)["customer"].to_pylist()) == [1, 1, 2]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ("runi", "endpoint", "url"):
+        parser.add_argument(f"--{name}", required=True)
+    parser.add_argument("tests", nargs="*", help="only these tests")
+    args = parser.parse_args()
+    args.bucket = S3(args.endpoint)
+    run_together("Erasure", [nothing_remains, replays_add_once], args)
+
+
+if __name__ == "__main__":
+    main()

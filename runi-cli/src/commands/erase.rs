@@ -1,0 +1,169 @@
+//! `runi erase`: removes the rows of a person from all outputs.
+
+use super::run::{interrupt_flag, print_swept};
+use crate::cli::{DataFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::render::text::{number, plural, table};
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::Args;
+use runi_engine::erase::{EraseError, PlaceKind, PlaceReport, Report, Request, erase};
+use runi_engine::run::RunOptions;
+use runi_engine::sink::sweep;
+use runi_lang::workspace::Workspace;
+use runi_model::diagnostics::{nearest, quoted_list};
+use runi_model::ir::Pipeline;
+use std::fmt::Write;
+use std::io::IsTerminal;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Without `--yes`, it only says what it would do. The exit code is 1 if something about the person may remain.\n\nExamples:\n  runi erase Order.email=ann@example.com\n  runi erase Order.email=ann@example.com --yes --format json"
+)]
+pub(crate) struct EraseArgs {
+    /// CONTRACT.FIELD=VALUE, or CONTRACT.FIELD to read the value from stdin
+    #[arg(value_name = "SUBJECT")]
+    pub subject: String,
+    /// Remove the rows for good, instead of only saying what would be done
+    #[arg(long)]
+    pub yes: bool,
+    /// Also remove the rows of this contract that name the person, although they could be about others
+    #[arg(long, value_name = "CONTRACT")]
+    pub with: Vec<String>,
+    /// All rows with the value or its keys are of one person, even if they look like those of several
+    #[arg(long)]
+    pub one_person: bool,
+    /// Remove the rows that tell the person's keys, even if a place that needs them cannot be reached
+    #[arg(long)]
+    pub keep_going: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let request = request(args, shell)?;
+    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], args.format == DataFormat::Json, shell)? {
+        Ok(selected) => selected,
+        Err(exit) => return Ok(exit),
+    };
+    let options = options(&workspace, &pipelines, global, args.yes, shell)?;
+    let mut report = erase(&pipelines, &request, &options).map_err(explain)?;
+    let others: Vec<String> = workspace.manifest().environments.keys().filter(|name| **name != report.environment).cloned().collect();
+    if !others.is_empty() {
+        report.not_searched.push(format!("other environments: {}; erase there with `--env`", quoted_list(&others)));
+    }
+    match args.format {
+        DataFormat::Json => shell.print_json(&report)?,
+        DataFormat::Human => shell.print(&to_text(&report)),
+    }
+    if args.yes {
+        report.record(&options.root)?;
+        let removed = plural(report.places.iter().map(|place| place.removed).sum(), "row");
+        shell.status(Tone::Good, "Erased", &format!("{removed}; `.runi/erasures.jsonl` has the record {}", report.id));
+    } else if report.places.iter().any(|place| place.kind != PlaceKind::Source && place.found.own() > 0) {
+        shell.status(Tone::Note, "Next", "add `--yes` to remove these rows for good");
+    }
+    if report.is_complete() {
+        return Ok(Exit::Ok);
+    }
+    shell.status(Tone::Warn, "Incomplete", "something about the person may remain");
+    Ok(Exit::Problems)
+}
+
+/// The options of a command that reads outputs. If it `writes`, too, it first completes the publishes of killed runs.
+pub(super) fn options(
+    workspace: &Workspace,
+    pipelines: &[Pipeline],
+    global: &Global,
+    writes: bool,
+    shell: &Shell,
+) -> Result<RunOptions, CommandError> {
+    let mut options = RunOptions::new(workspace::root(global)?);
+    options.project.clone_from(&workspace.manifest().name);
+    options.connectors = workspace::connectors(workspace, &options.root);
+    options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
+    options.interrupt = interrupt_flag();
+    if writes {
+        let mut swept = sweep(&options.root, &options.connectors)?;
+        // Its rows would appear later.
+        if let Some(unfinished) = swept.publishes.unfinished.pop() {
+            return Err(runi_engine::error::EngineError::Unfinished(unfinished).into());
+        }
+        print_swept(&swept, shell);
+    }
+    Ok(options)
+}
+
+/// No message repeats the argument, because it may have the value.
+fn request(args: &EraseArgs, shell: &Shell) -> Result<Request, CommandError> {
+    let (name, value) = args.subject.split_once('=').map_or((args.subject.as_str(), None), |(name, value)| (name, Some(value)));
+    let example = "write it as in `runi erase Customer.email=ann@example.com`";
+    let Some((contract, field)) = name.split_once('.').filter(|_| !name.contains('@')) else {
+        return Err(CommandError::usage("the subject does not start with a contract and a field").hint(example));
+    };
+    let mut line = String::new();
+    if value.is_none() {
+        if std::io::stdin().is_terminal() {
+            shell.message(&format!("Enter the value of `{name}`:"));
+        }
+        std::io::stdin().read_line(&mut line).map_err(CommandError::io("read", "stdin"))?;
+    }
+    let value = value.unwrap_or(line.trim_end_matches(['\r', '\n']));
+    if value.trim().is_empty() {
+        return Err(CommandError::usage("the subject has no value").hint(example));
+    }
+    Ok(Request {
+        contract: contract.to_owned(),
+        field: field.to_owned(),
+        value: value.to_owned(),
+        with: args.with.iter().cloned().collect(),
+        is_one_person: args.one_person,
+        keeps_going: args.keep_going,
+        is_preview: !args.yes,
+    })
+}
+
+fn explain(error: EraseError) -> CommandError {
+    match error {
+        EraseError::Unknown { what, name, known } => {
+            let hint = nearest(&name, &known)
+                .map_or_else(|| format!("use one of {}", quoted_list(&known)), |best| format!("did you mean `{best}`?"));
+            CommandError::usage(format!("{what} `{name}`")).hint(hint)
+        }
+        EraseError::WrongType(ty) => CommandError::usage(format!("the value does not have the type of its field, {ty}")),
+        EraseError::SeveralPeople(why) => CommandError::problems(format!("{why}, so they may be several people; nothing was erased"))
+            .hint("name the person by a key, or add `--one-person` if all of these rows are theirs"),
+        EraseError::Engine(error) => error.into(),
+    }
+}
+
+fn to_text(report: &Report) -> String {
+    let row = |place: &PlaceReport| {
+        let kind = match place.kind {
+            PlaceKind::Output => "output",
+            PlaceKind::Quarantine => "quarantine",
+            PlaceKind::Source => "source",
+        };
+        let counts = [place.found.rows, place.found.old_rows, place.found.shared_rows, place.removed].map(number);
+        [place.path.clone(), kind.to_owned()].into_iter().chain(counts).collect()
+    };
+    let rows: Vec<Vec<String>> = report.places.iter().map(row).collect();
+    let mut text =
+        table(&["place", "kind", "rows", "in old versions", "shared", "removed"], &[false, false, true, true, true, true], &rows);
+    if !report.keys.is_empty() {
+        let _ = writeln!(text, "\nSearched by `{}`, and by the keys {}.", report.subject, quoted_list(&report.keys));
+    }
+    let of_places = |lines: fn(&PlaceReport) -> &Vec<String>| -> Vec<String> {
+        report.places.iter().flat_map(|place| lines(place).iter().map(|line| format!("{}: {line}", place.path))).collect()
+    };
+    let sections = [
+        ("Not reached", of_places(|place| &place.problems)),
+        ("Notes", of_places(|place| &place.notes)),
+        ("Not searched", report.not_searched.clone()),
+    ];
+    for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
+        let _ = writeln!(text, "\n\x1b[1m{title}\x1b[0m\n  - {}", lines.join("\n  - "));
+    }
+    text
+}

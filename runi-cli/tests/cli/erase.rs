@@ -1,0 +1,275 @@
+//! `runi erase`. `.ci/erasure` checks the same with other readers, PostgreSQL and an object store.
+
+use crate::support::{CommandResult, Space};
+use serde_json::Value;
+
+const CONTRACTS: &str = r#"Contract: Customer
+  @version(1.0.0)
+  @owner(shop)
+  @key(id)
+  @references(invited_by, Customer.id, on_fail=warn)
+
+  id          int64   @required
+  email       string  @pii(email) @access(support)
+  age         int64   @range(min=0)
+  invited_by  int64
+
+Contract: Readable
+  @version(1.0.0)
+  @owner(shop)
+
+  id     int64   @required
+  email  string  @pii(email) @access(support)
+
+Contract: Hashed
+  @version(1.0.0)
+  @owner(shop)
+
+  email  string  @pii(email) @mask(hash)
+
+Contract: Secret
+  @version(1.0.0)
+  @owner(shop)
+
+  email  string  @pii(email) @mask(encrypt)
+
+Contract: Order
+  @version(1.0.0)
+  @owner(shop)
+  @key(order_id)
+  @references(customer_id, Customer.id, on_fail=warn)
+
+  order_id     int64  @required
+  customer_id  int64  @required
+  amount       int64  @range(min=0)
+
+Contract: Line
+  @version(1.0.0)
+  @owner(shop)
+
+  order_id  int64  @required
+  amount    int64
+"#;
+
+const FEATURE: &str = r#"Feature: Shop
+
+Scenario: Customers
+  @source(type=csv, path="in/customers.csv", contract=Customer) as customers
+  @step(name=Clean)
+    @do   email = lower(trim(email))
+  @sink(type=delta, path="out/customers", contract=Readable)
+  @sink(type=csv, path="out/hashed.csv", contract=Hashed)
+  @sink(type=json, path="out/secret.jsonl", contract=Secret)
+  @step(name=Shifted)
+    @do   select id + 1 as id from Clean
+  @sink(type=csv, path="out/shifted.csv")
+
+Scenario: Orders
+  @source(type=csv, path="in/orders-${start}.csv", contract=Order) as orders
+  @interval(day)
+  @sink(type=delta, path="out/orders", contract=Order, mode=append)
+  @sink(type=json, path="out/invalid-${start}.jsonl", on=invalid)
+
+Scenario: Lines
+  @source(type=delta, path="out/orders", contract=Order) as orders
+  @sink(type=parquet, path="out/lines.parquet", contract=Line)
+  @sink(type=csv, path="out/by-customer", contract=Order, partition=customer_id)
+"#;
+
+const ANN: &str = "Customer.email=ann@example.com";
+
+fn shop(more: &str) -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write("contracts/shop.contract", CONTRACTS);
+    space.write("features/shop.dsl", format!("{FEATURE}{more}"));
+    space.write("in/customers.csv", "id,email,age,invited_by\n6,joann@example.com,30,\n7, Ann@Example.com,40,\n8,zed@example.com,50,\n");
+    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n1,7,10\n7,8,20\n3,7,-1\n4,6,-2\n");
+    space.write("in/orders-2026-01-02.csv", "order_id,customer_id,amount\n5,7,50\n");
+    run(&space);
+    space
+}
+
+fn run(space: &Space) {
+    space.runi(&["run", "--start", "2026-01-01", "--end", "2026-01-02"]).exits(0);
+}
+
+fn column(space: &Space, path: &str, name: &str) -> Vec<String> {
+    let mut cells: Vec<String> = space.table(path).iter().filter_map(|row| row[name].clone()).collect();
+    cells.sort();
+    cells
+}
+
+#[track_caller]
+fn place(done: &CommandResult, path: &str) -> Value {
+    let report = done.json();
+    report["places"].as_array().unwrap().iter().find(|place| place["path"] == path).unwrap_or_else(|| panic!("{path}: {report}")).clone()
+}
+
+fn files_with(space: &Space, directory: &str, text: &str) -> Vec<String> {
+    let has = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+    space.contents(directory).into_iter().filter(|(_, bytes)| has(bytes)).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
+    let space = shop("");
+    // The table gets an old version.
+    space.runi(&["run", "customers"]).exits(0);
+    let before = space.contents("out");
+    let preview = space
+        .runi(&["erase", ANN])
+        .exits(1)
+        .stdout_has(&["in/customers.csv: Runi does not change sources", "out/shifted.csv: it has `id`"]);
+    assert!(!preview.stdout.contains("ann@"));
+    assert_eq!(space.contents("out"), before);
+    assert!(!files_with(&space, "out/customers/_delta_log", "\"ann@").is_empty());
+
+    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    let removed = [
+        ("out/customers", 2),
+        ("out/hashed.csv", 1),
+        ("out/secret.jsonl", 1),
+        ("out/orders", 2),
+        ("out/lines.parquet", 2),
+        ("out/by-customer", 2),
+        ("out/invalid-*.jsonl", 1),
+    ];
+    for (path, rows) in removed {
+        let place = place(&done, path);
+        assert!(place["removed"] == rows && place["problems"] == serde_json::json!([]), "{place}");
+    }
+    assert_eq!(column(&space, "out/customers", "email"), ["joann@example.com", "zed@example.com"]);
+    assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
+    assert_eq!(column(&space, "out/lines.parquet", "order_id"), ["7"]);
+    assert_eq!(space.bytes("out/shifted.csv"), before["out/shifted.csv"]);
+    assert_eq!(space.files("out/by-customer").into_iter().collect::<Vec<_>>(), ["out/by-customer/customer_id=8/part-runi.csv"]);
+    assert_eq!(space.json_lines("out/invalid-2026-01-01.jsonl")[0]["row"], 4);
+    let hashes: Vec<String> = String::from_utf8_lossy(&before["out/hashed.csv"]).lines().map(str::to_owned).collect();
+    assert_eq!(space.text("out/hashed.csv"), format!("{}\n{}\n{}\n", hashes[0], hashes[1], hashes[3]));
+    assert_eq!(space.files("out/customers").iter().filter(|name| name.ends_with(".parquet")).count(), 1);
+    assert_eq!(files_with(&space, "out", "\"ann@"), [""; 0]);
+    assert_eq!(files_with(&space, ".runi", "ann@"), [""; 0]);
+    assert_eq!(space.json_lines(".runi/erasures.jsonl")[0]["id"], done.json()["id"]);
+    assert_eq!(space.leftovers(), [""; 0]);
+
+    // Days can still run again, also one that has lost all of its rows.
+    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n7,8,21\n");
+    space.write("in/orders-2026-01-02.csv", "order_id,customer_id,amount\n9,8,90\n");
+    space.runi(&["run", "orders", "--start", "2026-01-01", "--end", "2026-01-02", "--again"]).exits(0);
+    assert_eq!(column(&space, "out/orders", "amount"), ["21", "90"]);
+}
+
+#[test]
+fn readers_of_a_changed_output_add_no_row_twice() {
+    let reader = |name: &str, source: &str| {
+        format!(
+            "\nScenario: Read {name}\n  @source({source}) as lines\n  @sink(type=delta, path=\"out/{name}\", contract=Line, mode=append)\n"
+        )
+    };
+    let sources = [
+        ("whole", "type=parquet, path=\"out/lines.parquet\", contract=Line"),
+        ("files", "type=parquet, path=\"out/lines.parquet\", contract=Line, since=last"),
+        ("table", "type=delta, path=\"out/orders\", contract=Order"),
+        ("versions", "type=delta, path=\"out/orders\", contract=Order, since=last"),
+    ];
+    let space = shop(&sources.map(|(name, source)| reader(name, source)).concat());
+    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.runi(&["run", "read-*"]).exits(0);
+    for (name, _) in sources {
+        assert_eq!(column(&space, &format!("out/{name}"), "order_id"), ["7"], "{name}");
+    }
+
+    // A reader still needs the file with the new order, and a second erasure needs the keys.
+    space.write("in/orders-2026-01-03.csv", "order_id,customer_id,amount\n10,8,1\n11,6,2\n");
+    space.runi(&["run", "orders", "--start", "2026-01-03", "--end", "2026-01-03"]).exits(0);
+    space.write("in/customers.csv", "id,email,age,invited_by\n");
+    let zed = ["erase", "Customer.email=zed@example.com", "--yes"];
+    space.runi(&zed).exits(1).stdout_has(&["run `runi run read-versions`", "out/customers: its rows stay"]);
+    space.runi(&["run", "read-versions"]).exits(0);
+    space.runi(&zed).exits(1);
+    assert_eq!(column(&space, "out/versions", "order_id"), ["11"]);
+    assert_eq!(column(&space, "out/customers", "id"), ["6"]);
+}
+
+#[test]
+fn rows_that_may_be_of_other_people_stay() {
+    let space = shop(
+        "\nScenario: All\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  @sink(type=csv, path=\"out/all.csv\", contract=Customer)\n",
+    );
+    space.write("in/customers.csv", "id,email,age,invited_by\n6,joann@example.com,40,7\n7,ann@example.com,40,\n");
+    space.replace(
+        "contracts/shop.contract",
+        "  customer_id  int64  @required\n",
+        "  customer_id  int64  @required\n  receiver     string  @pii(name) @access(support)\n",
+    );
+    space.runi(&["run", "all"]).exits(0);
+    space.runi(&["erase", "Customer.age=40", "--yes"]).exits(1).stderr_has(&["may be several people; nothing was erased"]);
+
+    let done = space.runi(&["erase", "Customer.id=007", "--yes", "--format", "json"]).exits(1);
+    assert_eq!(column(&space, "out/all.csv", "id"), ["6"]);
+    assert_eq!(place(&done, "out/all.csv")["found"]["shared_rows"], 1);
+    assert!(place(&done, "out/orders")["problems"][0].as_str().unwrap().contains("--with Order"));
+    assert_eq!(column(&space, "out/orders", "order_id"), ["1", "5", "7"]);
+    space.runi(&["erase", "Customer.id=7", "--yes", "--with", "Order"]).exits(1);
+    assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
+}
+
+#[test]
+fn joins_and_windows_do_not_make_rows_of_others_the_persons() {
+    let scenario = |name: &str, select: &str| {
+        format!(
+            "\nScenario: {name}\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  \
+             @source(type=delta, path=\"out/orders\", contract=Order) as orders\n  @step(name=Chosen)\n    @do  select {select}\n  \
+             @sink(type=csv, path=\"out/{name}.csv\", contract=Pair)\n"
+        )
+    };
+    let selects = [
+        ("bought", "o.amount as number, c.email from orders o join customers c on o.customer_id = c.id"),
+        ("elder", "a.age as number, b.email from customers a, customers b where a.age + 10 = b.age"),
+        ("before", "age as number, lag(email) over () as email from customers"),
+    ];
+    let space = shop("");
+    space.write("contracts/pair.contract", "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n");
+    space.write("features/pairs.dsl", format!("Feature: Pairs\n{}", selects.map(|(name, select)| scenario(name, select)).concat()));
+    run(&space);
+    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    assert_eq!(column(&space, "out/bought.csv", "number"), ["20"]);
+    assert_eq!(column(&space, "out/elder.csv", "number"), ["30", "40"]);
+    assert!(place(&done, "out/elder.csv")["problems"][0].as_str().unwrap().contains("--with Customer"));
+    assert_eq!(column(&space, "out/before.csv", "number"), ["30", "40", "50"]);
+    assert_ne!(place(&done, "out/before.csv")["problems"], serde_json::json!([]));
+}
+
+#[test]
+fn a_missing_key_is_reported_and_no_message_has_the_value() {
+    let space = shop("");
+    std::fs::remove_dir_all(space.path(".runi/secrets")).unwrap();
+    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    for path in ["out/hashed.csv", "out/secret.jsonl"] {
+        assert!(place(&done, path)["problems"][0].as_str().unwrap().starts_with("E0808"));
+    }
+    assert_eq!(place(&done, "out/customers")["removed"], 1);
+    for subject in ["ann@example.com", "Customer.id=ann@example.com", "Customer.mail=ann@example.com", "Customer.email"] {
+        assert!(
+            !space.runi(&["erase", subject]).exits(2).stderr.replace("Customer.email=ann@example.com`", "").contains("ann@"),
+            "{subject}"
+        );
+    }
+}
+
+#[test]
+fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
+    let space = Space::orders();
+    space.runi(&["run"]).exits(0);
+    let orders = space.text("data/orders.csv");
+    let first = orders.lines().nth(1).unwrap();
+    let email = first.split(',').nth(2).unwrap();
+    space.write("data/orders.csv", orders.lines().filter(|line| !line.contains(email)).collect::<Vec<_>>().join("\n"));
+    let sizes = space.table("out/sizes.csv").len();
+    space.write("subject", format!("{email}\n"));
+    let subject = std::fs::File::open(space.path("subject")).unwrap();
+    let done = space.command(&["erase", "Order.email", "--yes"]).stdin(subject).output().unwrap();
+    CommandResult::new(done, &[]).exits(0).stdout_has(&["Order.order_id"]);
+    assert!(space.table("out/sizes.csv").len() < sizes);
+}

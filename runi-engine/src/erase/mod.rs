@@ -1,0 +1,325 @@
+//! Removes the rows of one person from all outputs and quarantines.
+//!
+//! ```text
+//! flow, datasets   where the columns of all outputs come from, and which masks they have passed
+//! roles, places    which columns tell whose a row is
+//! person, sieve    the values that name the person, and the rows that have them
+//! stores           searches files and tables, and removes rows
+//! report           what was removed, and what was not reached
+//! ```
+//!
+//! The search repeats until no place tells another key of the person. Only then are rows removed. The places that tell keys come last, so
+//! an erasure that was killed can be repeated.
+
+mod datasets;
+mod flow;
+mod person;
+mod places;
+mod report;
+mod roles;
+mod sieve;
+mod stores;
+
+pub use report::{Found, PlaceKind, PlaceReport, Report};
+pub use sieve::{Sieve, Sifted};
+
+use crate::error::EngineError;
+use crate::quarantine::{HIDDEN, SourcePrivacy};
+use crate::run::{Reader, Rewrites, RunOptions};
+use datasets::{Datasets, reads};
+use person::{Known, Person, canonical_text};
+use places::{Place, places};
+use roles::{Roles, SUBJECT};
+use runi_model::contract::{Contract, Field};
+use runi_model::diagnostics::quoted_list;
+use runi_model::ir::{Format, NodeKind, Pipeline, Route};
+use sieve::Seen;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use stores::Store;
+
+/// Whom to erase. It cannot be printed.
+pub struct Request {
+    pub contract: String,
+    pub field: String,
+    pub value: String,
+    /// The contracts whose rows are the person's own, although they could be about others.
+    pub with: BTreeSet<String>,
+    /// Whether all rows with the value are of one person, although they look like those of several.
+    pub is_one_person: bool,
+    /// Whether to remove the rows that tell the person's keys, although a place that needs these was not reached.
+    pub keeps_going: bool,
+    pub is_preview: bool,
+}
+
+/// Why an erasure has changed nothing, or has stopped.
+#[derive(Debug)]
+pub enum EraseError {
+    /// The request does not fit the workspace. `known` has the names that were possible.
+    Unknown {
+        what: String,
+        name: String,
+        known: Vec<String>,
+    },
+    /// The field does not have such values. The text is its type.
+    WrongType(String),
+    /// The rows may be those of several people, as a sentence.
+    SeveralPeople(String),
+    Engine(EngineError),
+}
+
+impl From<EngineError> for EraseError {
+    fn from(error: EngineError) -> Self {
+        Self::Engine(error)
+    }
+}
+
+/// Erases a person from what `pipelines` have written. They must be in the order in which they run.
+///
+/// # Errors
+/// A place that cannot be reached is not an error, but part of the report.
+pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) -> Result<Report, EraseError> {
+    let started_at = crate::record::rfc3339(chrono::Utc::now());
+    let datasets = Datasets::of(pipelines);
+    let (contract, field) = subject(&datasets.contracts(), request)?;
+    let text = canonical_text(&field.ty, &request.value).ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
+    let roles = Roles::new(datasets, contract, field, request);
+    let known = HashSet::from([Known { identifier: SUBJECT, keyed: Vec::new(), text }]);
+    let mut erasure = Erasure { pipelines, request, options, person: Person { identifiers: &roles.identifiers, known } };
+    let mut places = places(&roles, &options.project);
+    let searches = erasure.search(&places)?;
+    if !request.is_one_person {
+        erasure.check_one_person(&places, &searches)?;
+    }
+    let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
+    let mut order: Vec<_> = places.iter_mut().zip(searches).collect();
+    let depth = |place: &Place<'_>| place.identifiers().iter().filter_map(|at| roles.identifiers.get(*at)).map(|known| known.depth).min();
+    order.sort_by_key(|(place, _)| (place.identifiers().len() > 1, Reverse(depth(place))));
+    let mut waits_for: Option<String> = None;
+    for (place, search) in order {
+        let done = search.and_then(|(found, seen)| {
+            erasure.describe(place, found, &seen, has_rows);
+            erasure.remove(place, waits_for.as_deref())
+        });
+        match done {
+            Ok(()) => {}
+            Err(EngineError::Interrupted) => return Err(EngineError::Interrupted.into()),
+            Err(error) => {
+                place.report.problems.push(erasure.without_value(&format!("{}: {error}", error.code())));
+                if place.report.kind != PlaceKind::Source && depth(place) > Some(0) && !request.keeps_going {
+                    waits_for.get_or_insert_with(|| place.report.path.clone());
+                }
+            }
+        }
+    }
+    let is_empty = |place: &Place<'_>| place.report.found == Found::default() && place.report.problems.is_empty();
+    places.retain(|place| place.sink.is_some() || place.report.kind == PlaceKind::Source || !is_empty(place));
+    places.sort_by_key(|place| place.report.kind);
+    let keys = roles.identifiers.iter().enumerate().skip(1).filter(|(at, _)| erasure.person.values(*at).next().is_some());
+    Ok(Report {
+        id: uuid::Uuid::now_v7().to_string(),
+        started_at,
+        subject: format!("{}.{}", contract.name, field.name),
+        environment: pipelines.first().map(|pipeline| pipeline.environment.clone()).unwrap_or_default(),
+        is_preview: request.is_preview,
+        keys: keys.map(|(_, identifier)| identifier.name.clone()).collect(),
+        not_searched: not_searched(pipelines, &places),
+        places: places.into_iter().map(|place| place.report).collect(),
+    })
+}
+
+/// The field that names the person. A reference stands for its target.
+fn subject<'a>(contracts: &BTreeMap<&str, &'a Contract>, request: &Request) -> Result<(&'a Contract, &'a Field), EraseError> {
+    let find = |name: &String| {
+        let known = contracts.keys().map(|name| (*name).to_owned()).collect();
+        contracts.get(name.as_str()).copied().ok_or(EraseError::Unknown {
+            what: "no source or sink has the contract".to_owned(),
+            name: name.clone(),
+            known,
+        })
+    };
+    request.with.iter().try_for_each(|name| find(name).map(drop))?;
+    let contract = find(&request.contract)?;
+    let field = contract.field(&request.field).ok_or_else(|| EraseError::Unknown {
+        what: format!("`{}` has no field", contract.name),
+        name: request.field.clone(),
+        known: contract.fields.iter().map(|field| field.name.clone()).collect(),
+    })?;
+    let reference = contract.references.iter().find(|reference| reference.column == field.name);
+    let target = reference.and_then(|to| contracts.get(to.contract.as_str()).copied().and_then(|own| Some((own, own.field(&to.target)?))));
+    Ok(target.unwrap_or((contract, field)))
+}
+
+fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
+    let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
+    let goldens: Vec<String> =
+        goldens.flat_map(|golden| golden.inputs.iter().map(|(_, path)| path).chain([&golden.output])).cloned().collect();
+    let sinks = pipelines.iter().flat_map(|pipeline| &pipeline.sinks).filter(|sink| sink.route != Route::Invalid);
+    let outputs = sinks.map(|sink| sink.location.of_all_intervals().path);
+    let unrelated: Vec<String> = outputs.filter(|path| places.iter().all(|place| place.report.path != *path)).collect();
+    let some = |paths: &[String]| quoted_list(paths.get(..3).unwrap_or(paths));
+    let is_hashed = places.iter().flat_map(Place::columns).any(|column| !column.form.keyed.is_empty());
+    let all = [
+        (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
+        Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
+        Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
+        Some("outputs that no scenario writes any more, and free text that only mentions the person".to_owned()),
+        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`".to_owned()),
+        (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+type Search = Result<(Found, Seen), EngineError>;
+
+struct Erasure<'a> {
+    pipelines: &'a [Pipeline],
+    request: &'a Request,
+    options: &'a RunOptions,
+    person: Person<'a>,
+}
+
+impl Erasure<'_> {
+    /// Searches each place again whenever more values of its columns are known.
+    fn search(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
+        let mut searches: Vec<(Option<usize>, Search)> = places.iter().map(|_| (None, Ok(Default::default()))).collect();
+        let mut is_done = false;
+        while !std::mem::replace(&mut is_done, true) {
+            for (place, (known_then, search)) in places.iter().zip(&mut searches) {
+                let known = place.columns().map(|column| self.person.values(column.role.identifier).count()).sum();
+                if known == 0 || known_then.replace(known) == Some(known) {
+                    continue;
+                }
+                *search = self.sift(place, &|store, sieve| store.search(sieve));
+                match search {
+                    Ok((_, seen)) => self.person.known.extend(seen.learned.drain()),
+                    Err(EngineError::Interrupted) => return Err(EngineError::Interrupted),
+                    Err(_) => {}
+                }
+                is_done = false;
+            }
+        }
+        Ok(searches.into_iter().map(|(_, search)| search).collect())
+    }
+
+    fn sift(&self, place: &Place<'_>, each: &dyn Fn(&Store<'_>, &mut Sieve) -> Result<Found, EngineError>) -> Search {
+        let (mut sieve, mut found) = (Sieve::new(place, &self.person, self.options)?, Found::default());
+        for store in Store::all(place, self.options)? {
+            found.add(each(&store, &mut sieve)?);
+        }
+        Ok((found, sieve.seen))
+    }
+
+    fn check_one_person(&self, places: &[Place<'_>], searches: &[Search]) -> Result<(), EraseError> {
+        let Some(subject) = self.person.identifiers.get(SUBJECT) else { return Ok(()) };
+        // One address can have many orders, but one name can be that of many people.
+        for (at, key) in self.person.identifiers.iter().enumerate().filter(|(_, key)| key.depth == 1 && !subject.is_email) {
+            let values = || self.person.values(at);
+            if values().any(|one| values().any(|other| one.keyed == other.keyed && one.text.trim() != other.text.trim())) {
+                return Err(EraseError::SeveralPeople(format!(
+                    "the rows with this `{}` have different values in `{}`",
+                    subject.name, key.name
+                )));
+            }
+        }
+        let stranger = places.iter().zip(searches).find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
+        stranger.map_or(Ok(()), |(place, _)| {
+            let why = format!("a row of `{}` has a key of the person, but another `{}`", place.report.path, subject.name);
+            Err(EraseError::SeveralPeople(why))
+        })
+    }
+
+    /// `has_rows` is whether any place has rows of the person.
+    fn describe(&self, place: &mut Place<'_>, found: Found, seen: &Seen, has_rows: bool) {
+        let mut problems = Vec::new();
+        if place.report.kind == PlaceKind::Source && found.rows > 0 {
+            problems.push("Runi does not change sources, so the next run brings the person back; remove their rows here".to_owned());
+        }
+        if place.report.kind != PlaceKind::Source && found.shared_rows > 0 {
+            let is_circular = |name: &&String| **name == self.request.contract || self.request.with.contains(*name);
+            let with: Vec<String> = seen
+                .mentioned_by
+                .iter()
+                .filter(|name| !is_circular(name) && !seen.others.contains(*name))
+                .chain(&seen.others)
+                .map(|name| format!("--with {name}"))
+                .collect();
+            let or = if with.is_empty() { String::new() } else { format!(", or add `{}` if they are the person's own", with.join(" ")) };
+            problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
+        }
+        if seen.has_unreadable {
+            problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
+        }
+        if found.is_in_paths {
+            problems.push(
+                "the log of the table keeps the name of the person's partition; copy the rows to a new table, and delete this one"
+                    .to_owned(),
+            );
+        }
+        let is_comparable = |column: &places::SearchedColumn| {
+            let (identifier, mut values) =
+                (self.person.identifiers.get(column.role.identifier), self.person.values(column.role.identifier).peekable());
+            match values.peek() {
+                // The person need not have orders, but they have a key.
+                None => !has_rows || identifier.is_some_and(|identifier| identifier.depth > 1),
+                Some(_) => values.any(|known| column.form.keyed.starts_with(&known.keyed)),
+            }
+        };
+        if let Some(column) = place.columns().next().filter(|_| place.sink.is_some() && !place.columns().any(is_comparable)) {
+            let key = self.person.identifiers.get(column.role.identifier).map_or("", |identifier| &identifier.name);
+            problems
+                .push(format!("no row tells the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
+        }
+        if matches!(place.location.format, Format::Postgres { .. }) && place.report.kind != PlaceKind::Source && found.rows > 0 {
+            place.report.notes.push("the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log".to_owned());
+        }
+        place.report.found = found;
+        place.report.problems.extend(problems);
+    }
+
+    /// `waits_for` is a place that was not reached, and that only the person's keys lead to.
+    fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
+        // The log of a table can know the values of files that are gone.
+        let may_have = place.report.found.own() > 0 || place.location.format == Format::Delta && place.columns().next().is_some();
+        if place.report.kind == PlaceKind::Source || !may_have {
+            return Ok(());
+        }
+        if let Some(other) = waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0) {
+            let why =
+                format!("its rows stay, because they tell the keys for `{other}`; erase again when that works, or add `--keep-going`");
+            place.report.problems.push(why);
+            return Ok(());
+        }
+        if self.request.is_preview {
+            return Ok(());
+        }
+        let readers = self.readers(place);
+        let check = || readers.iter().try_for_each(|reader| reader.check_has_read(self.options));
+        let environment = self.pipelines.first().map_or("", |pipeline| &pipeline.environment);
+        let tracked = if place.report.found.rows > 0 { readers.as_slice() } else { &[] };
+        let (found, _) =
+            Rewrites::track(tracked, environment, self.options, || self.sift(place, &|store, sieve| store.erase(sieve, &check)))?;
+        place.report.removed = found.own();
+        Ok(())
+    }
+
+    fn readers(&self, place: &Place<'_>) -> Vec<Reader> {
+        let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
+        let mut readers = Vec::new();
+        for pipeline in self.pipelines.iter().filter(|pipeline| pipeline.interval.is_none()) {
+            for node in &pipeline.nodes {
+                if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
+                {
+                    readers.push(Reader { pipeline: pipeline.clone(), source: node.id });
+                }
+            }
+        }
+        readers
+    }
+
+    /// The name of a partition can have the value.
+    fn without_value(&self, message: &str) -> String {
+        let message = SourcePrivacy::default().shown_path("", message);
+        if self.request.value.len() > 3 { message.replace(&self.request.value, HIDDEN) } else { message.into_owned() }
+    }
+}

@@ -1,0 +1,79 @@
+//! The values that name a person, and what masks make of them. They exist only in memory.
+
+use super::datasets::Keyed;
+use super::places::SearchedColumn;
+use super::roles::Identifier;
+use crate::error::EngineError;
+use crate::mask::{MaskKey, MaskKeys, MaskPlan, canonical};
+use crate::run::{RunOptions, existing_key};
+use crate::source::plain;
+use crate::sql::types::to_arrow;
+use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
+use runi_model::ir::SinkColumn;
+use runi_model::types::DataType;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// A value of an identifier, after these masks.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Known {
+    pub(super) identifier: usize,
+    pub(super) keyed: Vec<Keyed>,
+    pub(super) text: String,
+}
+
+pub(super) struct Person<'a> {
+    pub(super) identifiers: &'a [Identifier],
+    pub(super) known: HashSet<Known>,
+}
+
+impl Person<'_> {
+    pub(super) fn values(&self, identifier: usize) -> impl Iterator<Item = &Known> {
+        self.known.iter().filter(move |known| known.identifier == identifier)
+    }
+
+    /// The texts that the person has in a column, once it is decrypted.
+    ///
+    /// # Errors
+    /// When the key of a mask is missing.
+    pub(super) fn texts_in(&self, column: &SearchedColumn, options: &RunOptions) -> Result<HashSet<String>, EngineError> {
+        let mut texts = HashSet::new();
+        let masks: HashSet<&Vec<Keyed>> = self.values(column.role.identifier).map(|known| &known.keyed).collect();
+        for done in masks {
+            let Some(rest) = column.form.keyed.strip_prefix(done.as_slice()) else { continue };
+            let values = self.values(column.role.identifier).filter(|known| known.keyed == *done).map(|known| known.text.as_str());
+            let mut values: Vec<String> =
+                if column.is_loose && done.is_empty() { values.flat_map(spellings).collect() } else { values.map(str::to_owned).collect() };
+            for keyed in rest {
+                values = hashed(&values, keyed, options)?;
+            }
+            texts.extend(values);
+        }
+        Ok(texts)
+    }
+}
+
+/// What steps may have made of a text.
+fn spellings(text: &str) -> impl Iterator<Item = String> {
+    [text, text.trim()].into_iter().flat_map(|text| [text.to_owned(), text.to_lowercase(), text.to_uppercase()])
+}
+
+/// Masks texts in the same way as a sink.
+fn hashed(texts: &[String], keyed: &Keyed, options: &RunOptions) -> Result<Vec<String>, EngineError> {
+    let keys = MaskKeys { hashes: Some(MaskKey::new(&existing_key(&keyed.key, &options.secrets, &options.root)?)), encryption: None };
+    let (name, mask, category) = ("value".to_owned(), Some(keyed.mask.clone()), keyed.category.clone());
+    let values: ArrayRef = Arc::new(StringViewArray::from_iter_values(texts));
+    let batch = RecordBatch::try_from_iter([(&name, values)]).map_err(EngineError::engine("cannot mask a value"))?;
+    let plan = MaskPlan::compile("", &[SinkColumn { name, ty: DataType::String, nullable: true, mask, category }], &batch.schema(), &keys)?;
+    let masked = plan.apply(&batch)?;
+    (0..texts.len()).filter_map(|row| canonical::text(masked.column(0), row).transpose()).collect()
+}
+
+/// The text by which values of a type are compared, such as `7` for `007`. `None` if it is not such a value.
+pub(super) fn canonical_text(ty: &DataType, text: &str) -> Option<String> {
+    if ty.is_textual() {
+        return Some(text.to_owned());
+    }
+    let (values, _) = plain::values(&to_arrow(ty), [Some(text.trim())]).ok()??;
+    canonical::text(&values, 0).ok()?
+}

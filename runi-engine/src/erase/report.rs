@@ -1,0 +1,108 @@
+//! What an erasure has found and done. Nothing here has a value that names the person.
+
+use crate::error::EngineError;
+use serde::Serialize;
+use std::io::Write;
+use std::path::Path;
+
+/// The record of all erasures, in `.runi`.
+const LOG: &str = "erasures.jsonl";
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// A UUID of version 7.
+    pub id: String,
+    /// RFC 3339, UTC.
+    pub started_at: String,
+    /// `Contract.field`.
+    pub subject: String,
+    pub environment: String,
+    /// Whether nothing was changed.
+    pub is_preview: bool,
+    /// The keys by which further rows were searched, as `Contract.field`.
+    pub keys: Vec<String>,
+    pub places: Vec<PlaceReport>,
+    /// Where else the person may be, as phrases.
+    pub not_searched: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlaceKind {
+    Output,
+    Quarantine,
+    /// No scenario writes it, so it is only searched.
+    Source,
+}
+
+#[derive(Debug, Serialize)]
+pub struct PlaceReport {
+    pub kind: PlaceKind,
+    /// A `*` stands for all intervals or runs.
+    pub path: String,
+    pub found: Found,
+    /// The rows that were removed, including old ones.
+    pub removed: u64,
+    /// Why something about the person may remain, each with what to do.
+    pub problems: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+/// The rows of a place that have to do with the person.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Found {
+    pub rows: u64,
+    /// Those in earlier versions of a Delta table, or behind a deletion vector.
+    pub old_rows: u64,
+    /// Those that name the person, but may be about somebody else. They stay.
+    pub shared_rows: u64,
+    /// Whether the log of a Delta table has a path that names the person.
+    #[serde(skip)]
+    pub is_in_paths: bool,
+}
+
+impl Found {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.rows += other.rows;
+        self.old_rows += other.old_rows;
+        self.shared_rows += other.shared_rows;
+        self.is_in_paths |= other.is_in_paths;
+    }
+
+    /// Adds a batch, and returns the person's own rows.
+    pub fn count(&mut self, sifted: super::Sifted) -> arrow::buffer::BooleanBuffer {
+        self.rows += sifted.own.count_set_bits() as u64;
+        self.shared_rows += sifted.shared.count_set_bits() as u64;
+        sifted.own
+    }
+
+    #[must_use]
+    pub fn own(&self) -> u64 {
+        self.rows + self.old_rows
+    }
+}
+
+impl PlaceReport {
+    pub(super) fn new(kind: PlaceKind, path: &str) -> Self {
+        Self { kind, path: path.to_owned(), found: Found::default(), removed: 0, problems: Vec::new(), notes: Vec::new() }
+    }
+}
+
+impl Report {
+    /// Whether every place was reached.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.places.iter().all(|place| place.problems.is_empty())
+    }
+
+    /// Adds the report to `.runi/erasures.jsonl`.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn record(&self, root: &Path) -> Result<(), EngineError> {
+        let path = runi_state::writable_path(root, LOG)?;
+        let line = serde_json::to_string(self).map_err(EngineError::engine("cannot record the erasure"))? + "\n";
+        let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
+        file.and_then(|mut file| file.write_all(line.as_bytes()).and_then(|()| file.sync_data())).map_err(EngineError::io("write", &path))
+    }
+}

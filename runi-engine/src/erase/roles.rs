@@ -1,0 +1,198 @@
+//! Decides which columns tell whose a row is.
+//!
+//! The field of the subject is the first identifier. The keys of the person's rows are further ones, and so are those of rows that refer to
+//! them. In case of doubt, a column only mentions the person: its rows are reported, but stay.
+
+use super::Request;
+use super::datasets::{DatasetColumn, Datasets};
+use super::flow::ColumnId;
+use runi_model::contract::{Contract, Field, Reference};
+use runi_model::types::DataType;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of the identifier that the request has a value of.
+pub(super) const SUBJECT: usize = 0;
+
+/// A field whose values name the person, or one of their rows.
+#[derive(Debug)]
+pub(super) struct Identifier {
+    /// `Contract.field`.
+    pub(super) name: String,
+    pub(super) ty: DataType,
+    pub(super) is_email: bool,
+    /// 0 for the subject, 1 for the keys of its rows, and one more for each reference.
+    pub(super) depth: usize,
+}
+
+/// What a column has to do with the person.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Role {
+    pub(super) identifier: usize,
+    /// The contract whose rows only mention the person. `None` if they are the person's own.
+    pub(super) mentioned_by: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Roles<'a> {
+    pub(super) datasets: Datasets<'a>,
+    pub(super) identifiers: Vec<Identifier>,
+    roles: BTreeMap<ColumnId, Role>,
+    /// The columns whose texts become an identifier only when they are cleaned.
+    pub(super) untidy: BTreeSet<ColumnId>,
+    /// The columns with data of other people, by the contract of these.
+    pub(super) of_others: BTreeMap<String, BTreeSet<ColumnId>>,
+    /// The contract of the subject, unless the request says that its rows are all the person's own, also when they are joined with each other.
+    pub(super) self_joined: Option<String>,
+}
+
+impl<'a> Roles<'a> {
+    pub(super) fn new(datasets: Datasets<'a>, contract: &'a Contract, field: &Field, request: &Request) -> Self {
+        let contracts = datasets.contracts();
+        let self_joined = Some(request.contract.clone()).filter(|name| !request.with.contains(name));
+        let mut roles = Self {
+            datasets,
+            identifiers: Vec::new(),
+            roles: BTreeMap::new(),
+            untidy: BTreeSet::new(),
+            of_others: BTreeMap::new(),
+            self_joined,
+        };
+        roles.add_identifier(contract, field, 0);
+        let mut mentions = Vec::new();
+        let mut owners = BTreeSet::from([contract.name.as_str()]);
+        for other in contracts.values() {
+            for similar in other.fields.iter().filter(|own| own.sensitivity.pii.is_some() && own.sensitivity.pii == field.sensitivity.pii) {
+                if other.name != contract.name && request.with.contains(&other.name) {
+                    roles.spread(&other.name, &similar.name, &Role { identifier: SUBJECT, mentioned_by: None });
+                } else {
+                    mentions.push((&other.name, &similar.name, SUBJECT));
+                }
+            }
+        }
+        // The key of a report may be that of something else, such as a product with its best buyer.
+        let is_referenced = |name: &str| contracts.values().flat_map(|other| &other.references).any(|reference| reference.contract == name);
+        for dataset in roles.roles.keys().filter_map(|(at, _)| roles.datasets.all.get(*at)) {
+            let described = dataset.contracts.iter().copied().map(|contract| contract.name.as_str());
+            owners.extend(described.filter(|name| dataset.sink.is_none() || is_referenced(name)));
+        }
+        owners.iter().filter_map(|name| contracts.get(name)).for_each(|owner| roles.add_keys(owner, 1));
+        let mut open: Vec<(&Contract, &Reference)> =
+            contracts.values().flat_map(|from| from.references.iter().map(move |reference| (*from, reference))).collect();
+        while let Some((at, identifier)) =
+            open.iter().enumerate().find_map(|(at, (_, to))| Some((at, roles.identifier_of(&to.contract, &to.target)?)))
+        {
+            let (from, reference) = open.remove(at);
+            let is_own = request.with.contains(&from.name) || !roles.may_be_of_others(from, reference, &contracts, &owners);
+            if is_own && from.name != reference.contract {
+                roles.spread(&from.name, &reference.column, &Role { identifier, mentioned_by: None });
+                roles.add_keys(from, roles.identifiers.get(identifier).map_or(1, |known| known.depth.max(1)) + 1);
+                owners.insert(&from.name);
+            } else {
+                mentions.push((&from.name, &reference.column, identifier));
+            }
+        }
+        for (contract, field, identifier) in mentions {
+            roles.spread(contract, field, &Role { identifier, mentioned_by: Some(contract.clone()) });
+        }
+        roles.find_others(request);
+        roles
+    }
+
+    pub(super) fn role(&self, column: &ColumnId) -> Option<&Role> {
+        self.roles.get(column)
+    }
+
+    /// The role that all origins of a copied column have.
+    pub(super) fn inherited(&self, column: &DatasetColumn) -> Option<&Role> {
+        let mut origins = column.flow.origins.iter().map(|origin| self.role(origin));
+        let first = origins.next()??;
+        (!column.flow.is_computed && origins.all(|role| role == Some(first))).then_some(first)
+    }
+
+    /// The datasets with a column that tells whether a row is the person's own.
+    pub(super) fn with_own_rows(&self) -> BTreeSet<usize> {
+        self.roles.iter().filter(|(_, role)| role.mentioned_by.is_none()).map(|((at, _), _)| *at).collect()
+    }
+
+    fn identifier_of(&self, contract: &str, field: &str) -> Option<usize> {
+        let columns = self.datasets.of_field(contract, field);
+        columns.iter().filter_map(|column| self.role(column)).find(|role| role.mentioned_by.is_none()).map(|role| role.identifier)
+    }
+
+    fn add_keys(&mut self, contract: &Contract, depth: usize) {
+        for columns in contract.unique_columns() {
+            if let [name] = columns
+                && let Some(field) = contract.field(name)
+                && self.identifier_of(&contract.name, name).is_none()
+            {
+                self.add_identifier(contract, field, depth);
+            }
+        }
+    }
+
+    fn add_identifier(&mut self, contract: &Contract, field: &Field, depth: usize) {
+        let format = field.rules.format.as_ref().map(|(format, _)| format.as_str());
+        let is_email = [field.sensitivity.pii.as_deref(), format].contains(&Some("email"));
+        let role = Role { identifier: self.identifiers.len(), mentioned_by: None };
+        self.identifiers.push(Identifier { name: format!("{}.{}", contract.name, field.name), ty: field.ty.clone(), is_email, depth });
+        self.spread(&contract.name, &field.name, &role);
+    }
+
+    /// Gives a role to a field, to the columns that it is copied from, and to all copies of these.
+    fn spread(&mut self, contract: &str, field: &str, role: &Role) {
+        let mut upstream = self.datasets.of_field(contract, field);
+        while let Some(id) = upstream.pop() {
+            let Some(column) = self.datasets.column(&id).filter(|_| !self.roles.contains_key(&id)) else { continue };
+            if !column.flow.is_computed {
+                upstream.extend(column.flow.origins.iter().cloned());
+                if column.flow.is_cleaned || self.untidy.contains(&id) {
+                    self.untidy.extend(column.flow.origins.iter().cloned());
+                }
+            }
+            self.roles.insert(id, role.clone());
+        }
+        loop {
+            let open = self.datasets.columns().filter(|(id, _)| !self.roles.contains_key(id));
+            let copies: Vec<_> = open.filter_map(|(id, column)| Some((id, self.inherited(column)?.clone()))).collect();
+            if copies.is_empty() {
+                return;
+            }
+            self.roles.extend(copies);
+        }
+    }
+
+    /// Whether a row that refers to the person can be about somebody else: a customer refers to their adviser, a payment to two people.
+    fn may_be_of_others(&self, from: &Contract, by: &Reference, contracts: &BTreeMap<&str, &Contract>, owners: &BTreeSet<&str>) -> bool {
+        let is_personal = |field: &Field| field.sensitivity.pii.is_some();
+        if from
+            .fields
+            .iter()
+            .any(|field| is_personal(field) && field.name != by.column && self.identifier_of(&from.name, &field.name).is_none())
+        {
+            return true;
+        }
+        let others = || from.references.iter().filter(|other| other.column != by.column).map(|other| other.contract.as_str());
+        let (mut next, mut seen): (Vec<&str>, _) = (others().filter(|name| !owners.contains(name)).collect(), BTreeSet::new());
+        while let Some(name) = next.pop() {
+            let Some(contract) = contracts.get(name).filter(|_| seen.insert(name)) else { continue };
+            if contract.fields.iter().any(is_personal) {
+                return true;
+            }
+            next.extend(contract.references.iter().map(|reference| reference.contract.as_str()));
+        }
+        others().any(|name| name == by.contract)
+    }
+
+    /// Finds the sources about other people, because a join can put their data beside that of the person.
+    fn find_others(&mut self, request: &Request) {
+        let own = self.with_own_rows();
+        for (at, dataset) in self.datasets.all.iter().enumerate().filter(|(at, dataset)| dataset.sink.is_none() && !own.contains(at)) {
+            let mentions = dataset.columns.keys().any(|name| self.roles.contains_key(&(at, name.clone())));
+            for contract in dataset.contracts.iter().filter(|contract| !request.with.contains(&contract.name)) {
+                let fields = contract.fields.iter().filter(|field| mentions || field.sensitivity.pii.is_some());
+                let columns = self.datasets.downstream(fields.map(|field| (at, field.name.clone())).collect());
+                self.of_others.entry(contract.name.clone()).or_default().extend(columns);
+            }
+        }
+    }
+}

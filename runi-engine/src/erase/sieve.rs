@@ -1,0 +1,195 @@
+//! Decides for each row whether it is the person's.
+
+use super::datasets::Encrypted;
+use super::person::{Known, Person, canonical_text};
+use super::places::{Layout, Place, SearchedColumn};
+use super::report::PlaceKind;
+use super::roles::SUBJECT;
+use crate::error::EngineError;
+use crate::mask::{EncryptionKey, canonical, decrypt};
+use crate::quarantine::HIDDEN;
+use crate::run::{RunOptions, existing_key};
+use crate::source::plain::json_records;
+use arrow::array::RecordBatch;
+use arrow::buffer::BooleanBuffer;
+use runi_model::types::DataType;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The columns of a quarantine that tell whose a record is.
+const OF_QUARANTINES: [&str; 4] = ["scenario", "stage", "source", "record"];
+
+/// Finds the rows of a person in one place.
+pub struct Sieve {
+    layouts: BTreeMap<(String, String), Tests>,
+    is_quarantine: bool,
+    /// The texts that are searched in records which could not be read, in lower case.
+    in_raw_text: Vec<String>,
+    interrupt: Arc<AtomicBool>,
+    pub(super) seen: Seen,
+}
+
+/// What a sieve has noticed in the rows.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// Further values in the person's rows.
+    pub(super) learned: HashSet<Known>,
+    /// The contracts of rows that only mention the person.
+    pub(super) mentioned_by: BTreeSet<String>,
+    /// The contracts that the person's rows are joined with.
+    pub(super) others: BTreeSet<String>,
+    /// Whether a row has a key of the person, but another value in the field of the subject.
+    pub(super) has_stranger: bool,
+    /// Whether a cell was encrypted with another key.
+    pub(super) has_unreadable: bool,
+}
+
+/// One bit for each row.
+pub struct Sifted {
+    pub own: BooleanBuffer,
+    /// The rows that name the person, but may be about somebody else.
+    pub shared: BooleanBuffer,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Own,
+    Shared,
+    Other,
+}
+
+struct Tests {
+    layout: Layout,
+    tests: Vec<Test>,
+}
+
+struct Test {
+    column: SearchedColumn,
+    ty: DataType,
+    depth: usize,
+    texts: HashSet<String>,
+    key: Option<EncryptionKey>,
+}
+
+impl Sieve {
+    /// # Errors
+    /// When the key of a mask is missing.
+    pub(super) fn new(place: &Place<'_>, person: &Person<'_>, options: &RunOptions) -> Result<Self, EngineError> {
+        let test = |column: &SearchedColumn| {
+            let identifier = person.identifiers.get(column.role.identifier);
+            let (ty, depth) = identifier.map_or((DataType::String, 0), |identifier| (identifier.ty.clone(), identifier.depth));
+            let key = column.form.encrypted.as_ref().map(|encrypted| existing_key(&encrypted.key, &options.secrets, &options.root));
+            let key = key.transpose()?.map(|secret| EncryptionKey::new(&secret));
+            Ok(Test { column: column.clone(), ty, depth, texts: person.texts_in(column, options)?, key })
+        };
+        let mut layouts = BTreeMap::new();
+        for (name, layout) in &place.layouts {
+            let tests = layout.columns.iter().map(test).collect::<Result<_, EngineError>>()?;
+            layouts.insert(name.clone(), Tests { layout: layout.clone(), tests });
+        }
+        // Any other value, such as a number, could also be in another cell.
+        let is_email = person.identifiers.get(SUBJECT).is_some_and(|subject| subject.is_email);
+        let in_raw_text = person.values(SUBJECT).filter(|_| is_email).map(|known| known.text.trim().to_lowercase()).collect();
+        let is_quarantine = place.report.kind == PlaceKind::Quarantine;
+        Ok(Self { layouts, is_quarantine, in_raw_text, interrupt: Arc::clone(&options.interrupt), seen: Seen::default() })
+    }
+
+    /// Whether [`Sieve::sift`] looks at a column.
+    #[must_use]
+    pub fn needs(&self, name: &str) -> bool {
+        let mut tests = self.layouts.values().flat_map(|tests| &tests.tests);
+        if self.is_quarantine { OF_QUARANTINES.contains(&name) } else { tests.any(|test| test.column.name == name) }
+    }
+
+    /// A column can also have its values as text, and a missing one counts as null.
+    ///
+    /// # Errors
+    /// After a signal, and when a value has no text.
+    pub fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, EngineError> {
+        if self.interrupt.load(Relaxed) {
+            return Err(EngineError::Interrupted);
+        }
+        let mut verdicts = Vec::with_capacity(batch.num_rows());
+        for row in 0..batch.num_rows() {
+            let cell = |name: &str| batch.column_by_name(name).map_or(Ok(None), |column| canonical::text(column, row));
+            verdicts.push(match self.layouts.values().next().filter(|_| !self.is_quarantine) {
+                Some(tests) => {
+                    tests.judge(tests.tests.iter().map(|test| cell(&test.column.name)).collect::<Result<_, _>>()?, &mut self.seen)
+                }
+                None => {
+                    let [scenario, stage, source, record] = OF_QUARANTINES.map(cell);
+                    let name = (scenario?.unwrap_or_default(), source?.or(stage?).unwrap_or_default());
+                    self.judge_record(&name, &record?.unwrap_or_default())
+                }
+            });
+        }
+        let rows = |wanted: Verdict| verdicts.iter().map(|verdict| *verdict == wanted).collect();
+        Ok(Sifted { own: rows(Verdict::Own), shared: rows(Verdict::Shared) })
+    }
+
+    fn judge_record(&mut self, name: &(String, String), record: &str) -> Verdict {
+        let cells = json_records(record).ok().and_then(|records| records.into_iter().next()).unwrap_or_default();
+        let verdict = self.layouts.get(name).map_or(Verdict::Other, |tests| {
+            let cell = |test: &Test| {
+                let text = cells.iter().find(|(name, _)| *name == test.column.name)?.1.clone().filter(|text| text != HIDDEN)?;
+                if test.key.is_none() && test.column.form.keyed.is_empty() { canonical_text(&test.ty, &text) } else { Some(text) }
+            };
+            tests.judge(tests.tests.iter().map(cell).collect(), &mut self.seen)
+        });
+        // In an invalid record, the address may be in any cell.
+        let has_address = || cells.iter().filter_map(|(_, text)| text.as_deref()).any(|text| self.has_address(text));
+        match (verdict, cells.as_slice()) {
+            (Verdict::Other, [(name, _)]) if name == "raw" && has_address() => Verdict::Own,
+            (Verdict::Other, _) if has_address() => Verdict::Shared,
+            _ => verdict,
+        }
+    }
+
+    /// `joann@example.com` is not `ann@example.com`.
+    pub(super) fn has_address(&self, text: &str) -> bool {
+        let text = text.to_lowercase();
+        text.split(|c: char| c.is_whitespace() || ",;|\"<>:".contains(c)).any(|word| self.in_raw_text.iter().any(|wanted| wanted == word))
+    }
+}
+
+impl Tests {
+    fn judge(&self, cells: Vec<Option<String>>, seen: &mut Seen) -> Verdict {
+        let mut present = Vec::new();
+        for (test, cell) in self.tests.iter().zip(cells) {
+            let Some(mut text) = cell else { continue };
+            if let (Some(key), Some(Encrypted { contract, field, .. })) = (&test.key, &test.column.form.encrypted) {
+                let Ok(plain) = decrypt(std::slice::from_ref(key), contract, field, &text) else {
+                    seen.has_unreadable = true;
+                    continue;
+                };
+                text = plain;
+            }
+            let is_found = test.texts.contains(&text) || test.column.is_loose && test.texts.contains(&text.trim().to_lowercase());
+            present.push((test, text, is_found));
+        }
+        let own = || present.iter().filter(|(test, ..)| test.column.role.mentioned_by.is_none());
+        let found = || own().filter(|(.., is_found)| *is_found).map(|(test, ..)| *test);
+        let Some(depth) = found().map(|test| test.depth).min() else {
+            let mut mentions = present.iter().filter(|(.., is_found)| *is_found).peekable();
+            let verdict = if mentions.peek().is_some() { Verdict::Shared } else { Verdict::Other };
+            seen.mentioned_by.extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
+            return verdict;
+        };
+        let differs = |identifier: usize| own().any(|(test, _, is_found)| !is_found && test.column.role.identifier == identifier);
+        if !self.layout.others.is_empty() || found().any(|test| differs(test.column.role.identifier)) {
+            seen.others.extend(self.layout.others.iter().cloned());
+            return Verdict::Shared;
+        }
+        seen.has_stranger |= depth == 1 && differs(SUBJECT) && own().all(|(test, ..)| test.column.is_reliable);
+        // An order of the person does not make its other references theirs.
+        for (test, text, _) in own().filter(|(test, text, _)| test.column.is_reliable && test.depth >= depth && !text.trim().is_empty()) {
+            seen.learned.insert(Known {
+                identifier: test.column.role.identifier,
+                keyed: test.column.form.keyed.clone(),
+                text: text.clone(),
+            });
+        }
+        Verdict::Own
+    }
+}

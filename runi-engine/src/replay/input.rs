@@ -1,0 +1,113 @@
+//! The records of a replay as a source. They stay in memory, because they have their sensitive cells again.
+
+use super::waiting::Waiting;
+use crate::connector::{Blob, Connector, DataFile, ReadAt, Sink};
+use crate::error::EngineError;
+use crate::hive;
+use crate::run::RunOptions;
+use crate::sink::{Ending, SinkSpec};
+use crate::source::plain::JsonRecord;
+use crate::source::{OpenSource, ReadOptions, SourceSpec, open_files, read_all};
+use runi_model::contract::Contract;
+use runi_model::ir::{Compression, Location};
+use std::collections::{BTreeSet, HashMap};
+use std::io::{self, Read};
+use std::sync::Arc;
+
+pub(super) const SCHEME: &str = "replay";
+
+/// The file of the records in the quarantine and in the run log.
+pub(super) const ADDRESS: &str = "replay://quarantine";
+
+/// The cell for a field, also under an earlier name.
+pub(super) fn cell<'a>(record: &'a JsonRecord, contract: &Contract, field: &str) -> Option<&'a Option<String>> {
+    let is_field = |name: &str| name == field || contract.renamed.iter().any(|renamed| renamed.from == name && renamed.to == field);
+    record.iter().find(|(name, _)| is_field(name)).map(|(_, text)| text)
+}
+
+/// A record with the columns that only the path of its file has.
+pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
+    let missing: JsonRecord = hive::values(file).filter(|(name, _)| record.iter().all(|(own, _)| own != name)).collect();
+    record.extend(missing);
+    record
+}
+
+/// Reads records of a file again, by their numbers. `None` if it does not have this digest any more.
+pub(super) fn originals(
+    source: &Location,
+    contract: &Contract,
+    records: &[&Waiting],
+    digest: Option<&String>,
+    options: &RunOptions,
+) -> Result<Option<HashMap<u64, JsonRecord>>, EngineError> {
+    // A table does not keep the order of its rows.
+    let (Some(first), Some(digest), false) = (records.first(), digest, source.format.is_table()) else { return Ok(None) };
+    let (location, wanted) =
+        (Location { path: first.file.clone(), ..source.clone() }, records.iter().map(|record| record.row).collect::<BTreeSet<_>>());
+    let mut found = HashMap::new();
+    let files = read_all(&options.connectors, &SourceSpec::of(&first.source, &location, Some(contract), &options.root), &mut |decoded| {
+        let Some(origin) = &decoded.rows.origin else { return Ok(()) };
+        let raw = &origin.chunk.raw;
+        for at in (0..decoded.rows.len()).map(|row| origin.record(row)).filter(|at| wanted.contains(&raw.number(*at))) {
+            found.insert(raw.number(at), with_path(raw.cells(at).into_iter().map(|cell| (cell.column, cell.text)).collect(), &first.file));
+        }
+        Ok(())
+    })?;
+    Ok(matches!(files.as_slice(), [file] if file.digest == *digest).then_some(found))
+}
+
+/// A CSV file with a header.
+#[derive(Clone)]
+pub(super) struct Records(Arc<[u8]>);
+
+impl Records {
+    pub(super) fn new(contract: &Contract, records: &[JsonRecord]) -> Self {
+        let is_given = |field: &str| records.iter().any(|record| cell(record, contract, field).is_some());
+        let fields: Vec<&str> =
+            contract.fields.iter().filter(|field| field.default.is_none() || is_given(&field.name)).map(|field| &*field.name).collect();
+        let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
+        let mut csv = fields.iter().map(|name| quoted(name)).collect::<Vec<_>>().join(",") + "\n";
+        for record in records {
+            let cells = fields.iter().map(|field| cell(record, contract, field).and_then(Option::as_deref).map(quoted).unwrap_or_default());
+            csv += &(cells.collect::<Vec<_>>().join(",") + "\n");
+        }
+        Self(csv.into_bytes().into())
+    }
+}
+
+impl std::fmt::Debug for Records {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Records(…)")
+    }
+}
+
+impl Connector for Records {
+    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        open_files(spec, vec![DataFile::new(ADDRESS, self.0.len() as u64, Compression::None, Arc::new(self.clone()))], options)
+    }
+
+    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+        Err(EngineError::NoConnector { path: spec.location.path.clone() })
+    }
+
+    fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
+        Vec::new()
+    }
+}
+
+impl Blob for Records {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
+    }
+}
+
+impl ReadAt for Records {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut rest = usize::try_from(offset).ok().and_then(|offset| self.0.get(offset..)).unwrap_or_default();
+        rest.read(buffer)
+    }
+}

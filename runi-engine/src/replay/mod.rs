@@ -1,0 +1,222 @@
+//! Lets quarantined records go through their scenario again, so that they reach its outputs once.
+//!
+//! ```text
+//! waiting   the records that have not reached the outputs
+//! rules     which scenarios and records can be replayed
+//! input     the records as a source, with the cells that the quarantine hides
+//! ```
+//!
+//! A replay is a run without a position, an interval or the identity of a batch. So later runs go on as if it had not happened.
+
+mod input;
+mod rules;
+mod waiting;
+
+pub use waiting::Waiting;
+
+use crate::error::EngineError;
+use crate::quarantine::HIDDEN;
+use crate::record::{RunLog, cluster_state};
+use crate::run::{RunOptions, RunOutcome, run};
+use crate::source::plain::JsonRecord;
+use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
+use runi_model::contract::Contract;
+use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, SourceNode};
+use runi_model::record::{ReplayedRecord, RunRecord};
+use serde::Serialize;
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{File, OpenOptions};
+use std::sync::Arc;
+
+/// The quarantine of a scenario. No other replay starts in the workspace until it is dropped.
+#[derive(Debug)]
+pub struct Replay<'a> {
+    pipeline: &'a Pipeline,
+    options: &'a RunOptions,
+    log: Vec<RunRecord>,
+    pub waiting: Vec<Waiting>,
+    _lock: File,
+}
+
+/// A record that stays in the quarantine without an attempt.
+#[derive(Debug, Serialize)]
+pub struct Refused {
+    pub id: String,
+    /// A phrase that continues "the record …".
+    pub why: String,
+}
+
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// One for each source and interval.
+    pub runs: Vec<RunOutcome>,
+    pub refused: Vec<Refused>,
+}
+
+/// A record, and the cells with which it is replayed.
+type Attempt<'a> = (&'a Waiting, JsonRecord);
+
+impl<'a> Replay<'a> {
+    /// # Errors
+    /// When the quarantine or the run log cannot be read, or a killed run cannot be completed.
+    pub fn open(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
+        let path = runi_state::writable_path(&options.root, "replay.lock")?;
+        let lock = OpenOptions::new().create(true).append(true).open(&path);
+        let lock = lock.and_then(|file| file.lock().map(|()| file)).map_err(EngineError::io("lock", &path))?;
+        // A killed replay is only in the log after this.
+        if let Some(unfinished) = crate::sink::recover(&options.root, &options.connectors)?.unfinished.pop() {
+            return Err(EngineError::Unfinished(unfinished));
+        }
+        let mut log = RunLog::below(&options.root, &cluster_state(&options.project, pipeline)).records()?;
+        log.extend(RunLog::at(&options.root).records()?);
+        Ok(Self { pipeline, options, waiting: waiting::waiting(pipeline, &log, options)?, log, _lock: lock })
+    }
+
+    /// Why a replay would be wrong for the scenario, as a sentence.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        let waits = |name: &str| self.waiting.is_empty() || self.waiting.iter().any(|record| record.source == name);
+        let mut refusals =
+            sources(self.pipeline).filter(|(name, ..)| waits(name)).map(|(_, id, source)| rules::source_refusal(self.pipeline, id, source));
+        // The records of a source that can be replayed need not wait for those of another one.
+        refusals.try_fold(None, |first: Option<String>, refusal| refusal.map(|why| first.or(Some(why)))).flatten()
+    }
+
+    /// Whether an earlier replay has read a record.
+    #[must_use]
+    pub fn has_replayed(&self, id: &str) -> bool {
+        self.log.iter().flat_map(|run| &run.replayed).any(|record| record.id == id)
+    }
+
+    /// Replays the waiting records that `cells` has, by their IDs. It stops after a run that fails.
+    ///
+    /// # Errors
+    /// When a source cannot be read for the hidden cells.
+    pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<Replayed, EngineError> {
+        let own: Vec<&RunRecord> =
+            self.log.iter().filter(|run| run.slug == self.pipeline.slug && run.environment == self.pipeline.environment).collect();
+        let mut done = Replayed::default();
+        let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<Attempt<'_>>> = BTreeMap::new();
+        for record in &self.waiting {
+            let Some(cells) = cells.get(&record.id) else { continue };
+            match self.check(record, cells, &own) {
+                Ok(group) => groups.entry(group).or_default().push((record, with_path(cells.clone(), &record.file))),
+                Err(why) => done.refused.push(Refused { id: record.id.clone(), why }),
+            }
+        }
+        for ((id, during), attempts) in groups {
+            let Some((.., source)) = sources(self.pipeline).find(|(_, own, _)| *own == id) else { continue };
+            let Some(binding) = &source.contract else { continue };
+            let attempts = self.with_hidden_cells(&source.location, &binding.contract, attempts, &mut done.refused)?;
+            if attempts.is_empty() {
+                continue;
+            }
+            let listed = |(Waiting { id, run_id, file, row, .. }, _): &Attempt<'_>| ReplayedRecord {
+                id: id.clone(),
+                run_id: run_id.clone(),
+                file: file.clone(),
+                row: *row,
+            };
+            let replayed = attempts.iter().map(listed).collect();
+            let records = Records::new(&binding.contract, &attempts.into_iter().map(|(_, cells)| cells).collect::<Vec<_>>());
+            let connectors = self.options.connectors.clone().with(SCHEME, Arc::new(records));
+            let outcome = run(&self.pipeline_for(id, during), &RunOptions { replayed, connectors, ..self.options.clone() });
+            let has_failed = outcome.error.is_some() || outcome.log_error.is_some();
+            done.runs.push(outcome);
+            if has_failed {
+                break;
+            }
+        }
+        Ok(done)
+    }
+
+    /// The source and the interval of a record, or why it cannot be replayed with these cells.
+    fn check<'r>(&self, record: &Waiting, cells: &JsonRecord, log: &[&'r RunRecord]) -> Result<(NodeId, Option<&'r String>), String> {
+        let run = log.iter().find(|run| run.run_id == record.run_id);
+        let run = run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs")?;
+        let source = sources(self.pipeline).find(|(name, ..)| *name == record.source);
+        let (_, id, source) =
+            source.ok_or_else(|| format!("comes from the source `{}`, which the scenario does not have any more", record.source))?;
+        if let Some(why) = rules::source_refusal(self.pipeline, id, source) {
+            return Err(format!("cannot be replayed: {why}; mend its source, and run the scenario again"));
+        }
+        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
+            let is_known = |name: &String| {
+                name.starts_with(HIDDEN) || contract.field(name).is_some() || record.record.iter().any(|(own, _)| own == name)
+            };
+            if let Some((name, _)) = cells.iter().find(|(name, _)| !is_known(name)) {
+                return Err(format!("has `{name}`, which is not a field of `{}`", contract.name));
+            }
+            if contract.fields.iter().all(|field| cell(cells, contract, &field.name).is_none()) {
+                return Err("could not be split into cells; write them into its `record`".to_owned());
+            }
+        }
+        rules::record_refusal(self.pipeline, id, record, *cells != record.record, log).map_or(Ok((id, run.interval.as_ref())), Err)
+    }
+
+    /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not possible.
+    fn with_hidden_cells<'r>(
+        &self,
+        location: &Location,
+        contract: &Contract,
+        attempts: Vec<Attempt<'r>>,
+        refused: &mut Vec<Refused>,
+    ) -> Result<Vec<Attempt<'r>>, EngineError> {
+        let is_hidden = |cells: &JsonRecord, field: &str| match cell(cells, contract, field) {
+            Some(text) => text.as_deref() == Some(HIDDEN),
+            // The quarantine also hides the names of unknown columns, and the contract may have got one of them since.
+            None => cells.iter().any(|(name, _)| name.starts_with(HIDDEN)),
+        };
+        let hidden =
+            |cells: &JsonRecord| contract.fields.iter().map(|field| &field.name).filter(|name| is_hidden(cells, name)).collect::<Vec<_>>();
+        let mut by_file: BTreeMap<(&String, &String), Vec<&Waiting>> = BTreeMap::new();
+        for (record, _) in attempts.iter().filter(|(_, cells)| !hidden(cells).is_empty()) {
+            by_file.entry((&record.run_id, &record.file)).or_default().push(record);
+        }
+        let mut read = HashMap::new();
+        for ((run_id, file), records) in by_file {
+            let run = self.log.iter().find(|run| run.run_id == *run_id);
+            let digest = run.zip(records.first()).and_then(|(run, record)| waiting::input_digest(run, record));
+            read.insert((run_id.clone(), file.clone()), originals(location, contract, &records, digest, self.options)?.unwrap_or_default());
+        }
+        let complete = |(record, mut cells): Attempt<'r>| {
+            let original = read.get(&(record.run_id.clone(), record.file.clone())).and_then(|file| file.get(&record.row));
+            for field in hidden(&cells) {
+                let Some(original) = original else {
+                    let why =
+                        format!("has `{HIDDEN}` in `{field}`, and `{}` is not as it was; write the value into its `record`", record.file);
+                    refused.push(Refused { id: record.id.clone(), why });
+                    return None;
+                };
+                cells.insert(0, (field.clone(), cell(original, contract, field).cloned().flatten()));
+            }
+            Some((record, cells))
+        };
+        Ok(attempts.into_iter().filter_map(complete).collect())
+    }
+
+    /// The scenario with the records instead of a source. Other sources are only read for `@references`.
+    fn pipeline_for(&self, replaced: NodeId, during: Option<&String>) -> Pipeline {
+        let interval = during.and_then(|interval| interval.parse().ok());
+        let mut pipeline = interval.map_or_else(|| self.pipeline.clone(), |interval| self.pipeline.during(interval));
+        // A quarantine that is overwritten would lose its other records, so the new reasons go to `.runi` instead.
+        let quarantines = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid && sink.mode.keeps_rows());
+        let sinks = rules::sinks_of(&pipeline, replaced).chain(quarantines).cloned().collect();
+        for node in &mut pipeline.nodes {
+            let NodeKind::Source(source) = &mut node.kind else { continue };
+            (source.only_new, source.since) = (false, None);
+            if node.id == replaced {
+                source.location = Location::new(ADDRESS, Format::Csv(Csv::default()));
+            }
+        }
+        // Thresholds and assertions are about whole inputs.
+        Pipeline { sinks, during: None, quality: Vec::new(), asserts: Vec::new(), ..pipeline }
+    }
+}
+
+fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&str, NodeId, &SourceNode)> {
+    pipeline.nodes.iter().filter_map(|node| match &node.kind {
+        NodeKind::Source(source) => Some((node.name.as_str(), node.id, source)),
+        NodeKind::Rows(_) | NodeKind::Query(_) => None,
+    })
+}

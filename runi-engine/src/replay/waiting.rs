@@ -1,0 +1,147 @@
+//! The records in the quarantine of a scenario that have not reached its outputs.
+//!
+//! A replay removes nothing from the quarantine. Its run record lists what it has read, and is written by the same decision as its rows.
+
+use super::input::ADDRESS;
+use crate::connector::find_files;
+use crate::error::EngineError;
+use crate::mask::canonical;
+use crate::quarantine::{self, json::json_value};
+use crate::run::RunOptions;
+use crate::source::plain::{JsonRecord, json_records};
+use crate::source::{SourceSpec, contract_of, read_all};
+use arrow::array::RecordBatch;
+use runi_model::diagnostics::run::{INCOMPLETE_PUBLISH, OUTPUT_REFUSED};
+use runi_model::glob::is_glob;
+use runi_model::ir::{Location, Pipeline, Route};
+use runi_model::record::{ReplayedRecord, RunRecord, RunStatus};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use std::collections::{BTreeMap, HashMap};
+
+/// A quarantined record, with the reasons of its last attempt.
+#[derive(Debug, Clone, Serialize)]
+pub struct Waiting {
+    /// Stays the same if a replay quarantines it again.
+    pub id: String,
+    pub source: String,
+    pub file: String,
+    pub row: u64,
+    pub stage: String,
+    pub errors: Vec<String>,
+    /// Its cells as texts.
+    #[serde(serialize_with = "as_object")]
+    pub record: JsonRecord,
+    /// The run that has read it from its source.
+    #[serde(skip)]
+    pub(super) run_id: String,
+    #[serde(skip)]
+    pub(super) rules: Vec<String>,
+}
+
+fn as_object<S: Serializer>(record: &JsonRecord, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(record.iter().map(|(name, text)| (name, text)))
+}
+
+/// Whether a run has decided to publish its outputs. The rows of any other run are read again by the next one.
+pub(super) fn has_published(run: &RunRecord) -> bool {
+    let is_late = run.error.as_ref().is_some_and(|error| [INCOMPLETE_PUBLISH.id, OUTPUT_REFUSED.id].contains(&error.code.as_str()));
+    run.status == RunStatus::Succeeded || is_late && !run.has_failed_checks()
+}
+
+/// `log` has all runs of the workspace. The records are in the order of their runs, files and rows.
+pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptions) -> Result<Vec<Waiting>, EngineError> {
+    let runs: HashMap<&str, &RunRecord> = log.iter().map(|run| (run.run_id.as_str(), run)).collect();
+    let counts = |run: &RunRecord| run.slug == pipeline.slug && run.environment == pipeline.environment && has_published(run);
+    let replays = log.iter().filter(|run| counts(run));
+    let last_replay: HashMap<&str, &str> =
+        replays.flat_map(|run| run.replayed.iter().map(|record| (record.id.as_str(), run.run_id.as_str()))).collect();
+    let mut found: BTreeMap<String, Waiting> = BTreeMap::new();
+    for mut entry in entries(pipeline, options)? {
+        let run = runs.get(entry.run_id.as_str());
+        if run.is_some_and(|run| !counts(run)) {
+            continue;
+        }
+        let quarantined_by = entry.run_id.clone();
+        match run.filter(|run| !run.replayed.is_empty()) {
+            Some(replay) => {
+                let at = usize::try_from(entry.row).ok().and_then(|row| row.checked_sub(1)).filter(|_| entry.file == ADDRESS);
+                let Some(ReplayedRecord { id, run_id, file, row }) = at.and_then(|at| replay.replayed.get(at)).cloned() else { continue };
+                entry = Waiting { id, run_id, file, row, ..entry };
+            }
+            None => {
+                // Several runs can read the same file, but its record is still one.
+                let content = run.and_then(|run| input_digest(run, &entry)).unwrap_or(&entry.run_id);
+                let during = run.and_then(|run| run.interval.as_deref()).unwrap_or_default();
+                let id = blake3::hash(format!("{}\0{}\0{content}\0{during}\0{}", entry.source, entry.file, entry.row).as_bytes());
+                entry.id = id.to_hex().chars().take(16).collect();
+            }
+        }
+        let is_open = last_replay.get(entry.id.as_str()).is_none_or(|replay| *replay == quarantined_by);
+        if is_open && found.get(&entry.id).is_none_or(|other| other.run_id < entry.run_id) {
+            found.insert(entry.id.clone(), entry);
+        }
+    }
+    let mut all: Vec<Waiting> = found.into_values().collect();
+    all.sort_by(|a, b| (&a.run_id, &a.file, a.row).cmp(&(&b.run_id, &b.file, b.row)));
+    Ok(all)
+}
+
+/// The digest that the file of a record had in a run.
+pub(super) fn input_digest<'a>(run: &'a RunRecord, record: &Waiting) -> Option<&'a String> {
+    run.inputs.iter().find(|input| input.name == record.source && input.path == record.file).map(|input| &input.digest)
+}
+
+/// All rows that the scenario has quarantined, without their IDs.
+fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, EngineError> {
+    let declared = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid);
+    let declared = declared.map(|sink| options.connectors.written(&sink.location.of_all_intervals()));
+    let mut found = Vec::new();
+    for place in declared.chain(quarantine::default_locations(&options.project, pipeline)) {
+        let contract = contract_of("quarantine", &*quarantine::schema_for(&place.format)?);
+        let paths = match is_glob(&place.path) && !place.format.is_table() {
+            true => find_files(&SourceSpec::of(&contract.name, &place, None, &options.root))?,
+            false => vec![place.path.clone()],
+        };
+        for path in paths {
+            let location = Location { path, ..place.clone() };
+            read_all(&options.connectors, &SourceSpec::of(&contract.name, &location, Some(&contract), &options.root), &mut |decoded| {
+                for row in 0..decoded.rows.len() {
+                    found.extend(entry(&decoded.rows.batch, row, &pipeline.scenario)?);
+                }
+                Ok(())
+            })?;
+        }
+    }
+    Ok(found)
+}
+
+/// `None` for a row of another scenario, and for one that a `select` has computed.
+fn entry(batch: &RecordBatch, row: usize, scenario: &str) -> Result<Option<Waiting>, EngineError> {
+    let text = |name: &str| batch.column_by_name(name).map_or(Ok(None), |column| canonical::text(column, row));
+    let texts = |name: &str| {
+        let list = match batch.column_by_name(name).map(|column| json_value(column, row)).transpose()? {
+            // CSV has no lists.
+            Some(Value::String(json)) => serde_json::from_str(&json),
+            list => serde_json::from_value(list.unwrap_or_default()),
+        };
+        Ok::<Vec<String>, EngineError>(list.unwrap_or_default())
+    };
+    let (Some(source), Some(file), Some(Ok(number))) = (text("source")?, text("file")?, text("row")?.map(|row| row.parse())) else {
+        return Ok(None);
+    };
+    if text("scenario")?.as_deref() != Some(scenario) {
+        return Ok(None);
+    }
+    Ok(Some(Waiting {
+        id: String::new(),
+        source,
+        file,
+        row: number,
+        stage: text("stage")?.unwrap_or_default(),
+        errors: texts("errors")?,
+        record: json_records(&text("record")?.unwrap_or_default()).ok().and_then(|records| records.into_iter().next()).unwrap_or_default(),
+        run_id: text("run_id")?.unwrap_or_default(),
+        rules: texts("rules")?,
+    }))
+}

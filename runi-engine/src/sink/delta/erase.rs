@@ -1,0 +1,224 @@
+//! Removes rows for good: from the newest version, from the files of earlier ones, and from the statistics in the log.
+
+use super::commit::{Change, Purpose};
+use super::data_file::NewFile;
+use super::old_files::{ListedFile, OldFile, list};
+use super::parts::{note, parts_without};
+use super::replace::write_rows;
+use super::upkeep::ExistingTable;
+use super::{ACCESS, vacuum};
+use crate::blocking::block_on;
+use crate::connector::Connectors;
+use crate::delta::{actions, address, load};
+use crate::erase::{Found, Sieve};
+use crate::error::EngineError;
+use crate::hive;
+use crate::sink::path::sync_directory;
+use crate::sink::staging::Staging;
+use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
+use arrow::buffer::BooleanBuffer;
+use arrow::datatypes::{FieldRef, Schema};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
+use futures::TryStreamExt;
+use object_store::{ObjectMeta, ObjectStoreExt};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+
+const LOG: &str = "_delta_log/";
+
+/// A file with rows of the person.
+struct Hit {
+    file: OldFile,
+    /// Also those that a deletion vector hides.
+    rows: BooleanBuffer,
+    is_current: bool,
+    /// Whether its partition is that of the person.
+    is_named: bool,
+}
+
+impl ExistingTable {
+    /// As [`ExistingTable::open`], but `None` if there is no table.
+    pub(crate) fn find(root: &Path, table: &Path, interrupt: Arc<AtomicBool>) -> Result<Option<Self>, EngineError> {
+        let is_missing = match address(table) {
+            Some(_) => matches!(block_on(ACCESS, load(table))?, Ok(None)),
+            None => !table.join(LOG).try_exists().map_err(EngineError::io("read", table))?,
+        };
+        if is_missing { Ok(None) } else { Self::open(root, table, interrupt).map(Some) }
+    }
+
+    pub(crate) fn search(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
+        Ok(self.hits(&self.wait(self.load())?, sieve)?.1)
+    }
+
+    /// Each step can be repeated after a kill, because the old files go last. `check` is called before any of them is replaced.
+    pub(crate) fn erase(
+        &self,
+        sieve: &mut Sieve,
+        connectors: &Connectors,
+        check: &dyn Fn() -> Result<(), EngineError>,
+    ) -> Result<Found, EngineError> {
+        let mut staging = self.claim()?;
+        let table = self.wait(self.load())?;
+        let (hits, found) = self.hits(&table, sieve)?;
+        if !hits.is_empty() {
+            check()?;
+        }
+        let names = |only_current: bool| -> BTreeSet<String> {
+            hits.iter().filter(|hit| hit.is_current || !only_current).map(|hit| hit.file.name.clone()).collect()
+        };
+        let purge = || self.wait(self.purge(names(false)));
+        if names(true).is_empty() {
+            return purge().map(|()| found);
+        }
+        let mut files = Vec::new();
+        for hit in hits.iter().filter(|hit| hit.is_current) {
+            files.extend(self.other_rows(&table, hit, &mut staging)?);
+        }
+        self.commit(Change::upkeep(&self.table, Purpose::Erase, files, names(true)), staging, connectors, purge).map(|()| found)
+    }
+
+    fn wait<T: Send>(&self, work: impl Future<Output = DeltaResult<T>> + Send) -> Result<T, EngineError> {
+        block_on(ACCESS, work)?.map_err(|error| self.table.failed(error))
+    }
+
+    /// Searches all data files in the directory, whichever version they belong to.
+    fn hits(&self, table: &DeltaTable, sieve: &mut Sieve) -> Result<(Vec<Hit>, Found), EngineError> {
+        let state = table.snapshot().map_err(|error| self.table.failed(error))?;
+        let mut files = list(state);
+        let current: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();
+        let stored = self.wait(objects(table))?.into_iter().map(|object| (object.location.to_string(), object.size));
+        let old = stored.filter(|(name, _)| is_data_file(name) && !current.contains(name));
+        files.extend(old.map(|(name, bytes)| ListedFile { values: hive::values(&name).collect(), name, bytes, vector: None }));
+        let (columns, mut hits, mut found) = (state.snapshot().arrow_schema(), Vec::new(), Found::default());
+        for file in self.table.old_files(files)? {
+            let of_partition = columns.fields().iter().filter(|field| file.partition.has(field.name()));
+            let (own, mut whole) = (file.schema(), file.clone());
+            let fields: Vec<FieldRef> =
+                own.fields().iter().chain(of_partition).filter(|field| sieve.needs(field.name())).cloned().collect();
+            let failed = |error: crate::sink::encode::EncodeError| error.at(&self.table.sink, &self.table.path);
+            let (is_current, mut rows) = (current.contains(&file.name), BooleanBufferBuilder::new(file.stored_rows()));
+            whole.deleted = Arc::default();
+            for batch in whole.rows(false, Arc::new(Schema::new(fields))).map_err(failed)? {
+                let sifted = sieve.sift(&batch.map_err(failed)?)?;
+                let range = rows.len()..rows.len() + sifted.own.len();
+                let visible = if is_current { file.deleted.kept(range) } else { BooleanBuffer::new_unset(range.len()) };
+                let count = |rows: BooleanBuffer| rows.count_set_bits() as u64;
+                found.rows += count(&sifted.own & &visible);
+                found.old_rows += count(&sifted.own & &!&visible);
+                found.shared_rows += count(&sifted.shared & &visible);
+                rows.append_buffer(&sifted.own);
+            }
+            let rows = rows.finish();
+            if rows.count_set_bits() > 0 {
+                let is_named = is_named(&file, sieve)?;
+                found.is_in_paths |= is_named;
+                hits.push(Hit { file, rows, is_current, is_named });
+            }
+        }
+        Ok((hits, found))
+    }
+
+    /// Writes the other rows of a file. The new file tells which commits they come from, even if none is left, so a day can still run again.
+    fn other_rows(&self, table: &DeltaTable, hit: &Hit, staging: &mut Staging) -> Result<Option<NewFile>, EngineError> {
+        let erased = &hit.rows & &hit.file.deleted.kept(0..hit.rows.len());
+        let (parts, file) = (parts_without(&hit.file, &erased), hit.file.clone().with_found(erased));
+        let rows = file.count(false) as u64;
+        if rows == 0 && hit.is_named {
+            return Ok(None);
+        }
+        let schema = table.snapshot().map_err(|error| self.table.failed(error))?.snapshot().arrow_schema();
+        let (staged, output) = staging.create()?;
+        let bytes = write_rows(&[&file], &schema, &note(&parts)?, output).map_err(|error| error.at(&self.table.sink, &self.table.path))?;
+        Ok(Some(NewFile::new((Uuid::now_v7(), 0), file.partition, rows, bytes, staged)))
+    }
+
+    /// Deletes files that the newest version does not have. The log has the lowest and the highest values of each, so it forgets those of all
+    /// files that are gone.
+    async fn purge(&self, files: BTreeSet<String>) -> DeltaResult<()> {
+        let table = self.load().await?;
+        let current: BTreeSet<String> = list(table.snapshot()?).into_iter().map(|file| file.name).collect();
+        if !current.is_disjoint(&files) {
+            return Err(DeltaTableError::generic("somebody else has changed the table in the meantime; try again"));
+        }
+        let stored: BTreeSet<String> = objects(&table).await?.iter().map(|object| object.location.to_string()).collect();
+        let is_gone = |name: &String| !current.contains(name) && (files.contains(name) || !stored.contains(name));
+        let log = || stored.iter().filter_map(|path| Some((path, path.strip_prefix(LOG)?.split_once('.')?)));
+        let mut has_forgotten = false;
+        for version in log().filter(|(_, (_, kind))| *kind == "json").filter_map(|(_, (version, _))| version.parse().ok()) {
+            has_forgotten |= self.forget(&table, version, &is_gone).await?;
+        }
+        let newest = table.snapshot()?.version();
+        let is_earlier = |version: &str| version.parse::<u64>().is_ok_and(|version| version < newest);
+        let earlier = log().filter(|(_, (version, kind))| kind.starts_with("checkpoint.") && is_earlier(version));
+        let earlier: Vec<String> = earlier.map(|(path, _)| path.clone()).collect();
+        if !earlier.is_empty() && (has_forgotten || !files.is_empty()) {
+            checkpoints::create_checkpoint(&table, None).await?;
+            if address(&self.table.path).is_none() {
+                // The log may not have the first entries any more, so the table would be lost without it.
+                let log = self.table.path.join(LOG);
+                let written = [format!("{newest:020}.checkpoint.parquet"), "_last_checkpoint".to_owned()];
+                let synced = written.iter().try_for_each(|name| std::fs::File::options().append(true).open(log.join(name))?.sync_all());
+                synced.and_then(|()| sync_directory(&log)).map_err(|error| DeltaTableError::generic(error.to_string()))?;
+            }
+            vacuum::delete(&table, earlier).await?;
+        }
+        vacuum::delete(&table, files.iter().cloned().collect()).await?;
+        if address(&self.table.path).is_none() {
+            for partition in files.iter().flat_map(|file| runi_model::glob::parents(file).rev()) {
+                // This fails for a directory that has other files, which is wanted.
+                drop(std::fs::remove_dir(self.table.path.join(partition)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves only the number of rows in the statistics of files that are gone. Returns whether the entry has changed.
+    async fn forget(&self, table: &DeltaTable, version: u64, is_gone: &(dyn Fn(&String) -> bool + Sync)) -> DeltaResult<bool> {
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else { return Ok(false) };
+        let (mut all, mut has_changed) = (actions(&entry, version)?, false);
+        for file in all.iter_mut().filter_map(Value::as_object_mut).flat_map(|action| action.values_mut()) {
+            let Some(stats) = file.get("stats").and_then(Value::as_str).and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
+                continue;
+            };
+            let named: deltalake_core::kernel::Remove = serde_json::from_value(json!({ "path": file.get("path"), "dataChange": true }))?;
+            let count = json!({ "numRecords": stats.get("numRecords") });
+            if let Some(text) = file.get_mut("stats").filter(|_| stats != count && is_gone(&named.path)) {
+                (*text, has_changed) = (count.to_string().into(), true);
+            }
+        }
+        if !has_changed {
+            return Ok(false);
+        }
+        let (name, text) = (format!("{LOG}{version:020}.json"), all.iter().map(Value::to_string).collect::<Vec<_>>().join("\n"));
+        if address(&self.table.path).is_some() {
+            table.log_store().object_store(None).put(&name.as_str().into(), text.into()).await?;
+        } else {
+            // The library would not sync the file. Other readers take the time of a version from it.
+            let path = self.table.path.join(name);
+            let written = path.metadata().and_then(|before| {
+                runi_state::write_file(&path, text.as_bytes())?;
+                std::fs::File::options().append(true).open(&path)?.set_modified(before.modified()?)
+            });
+            written.map_err(|error| DeltaTableError::generic(error.to_string()))?;
+        }
+        Ok(true)
+    }
+}
+
+async fn objects(table: &DeltaTable) -> DeltaResult<Vec<ObjectMeta>> {
+    Ok(table.log_store().object_store(None).list(None).try_collect().await?)
+}
+
+fn is_data_file(name: &str) -> bool {
+    name.ends_with(".parquet") && name.split('/').all(|part| !part.starts_with(['.', '_']) || part.contains('='))
+}
+
+fn is_named(file: &OldFile, sieve: &mut Sieve) -> Result<bool, EngineError> {
+    let columns = file.partition.0.iter().map(|(name, value)| (name, Arc::new(StringArray::from(vec![value.clone()])) as ArrayRef));
+    // A table without partitions has no such batch.
+    RecordBatch::try_from_iter(columns).map_or(Ok(false), |batch| Ok(sieve.sift(&batch)?.own.count_set_bits() > 0))
+}
