@@ -12,6 +12,7 @@ tests:
       - { series: 'runi_stage_input_rows_total{instance="a", stage="t"}', values: 0+100x41 }
       - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="quarantined"}', values: 0+5x20 150+50x20 }
       - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="passed"}', values: 0+95x20 1950+50x20 }
+      - { series: 'runi_schedule_late_seconds{instance="a", scenario="s"}', values: 0x20 60+60x20 }
       - { series: 'runi_longest_wait_seconds{instance="a", herd="h"}', values: 2400+60x41 }
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
       - { series: 'runi_budget_used_ratio{instance="b", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
@@ -32,6 +33,7 @@ tests:
         eval_time: 40m
         exp_samples:
           - { labels: '{alertname="RuniRunFailed"}', value: 1 }
+          - { labels: '{alertname="RuniScheduleLate"}', value: 1 }
           - { labels: '{alertname="RuniDataIsOld"}', value: 1 }
           - { labels: '{alertname="RuniManyRowsQuarantined"}', value: 1 }
           - { labels: '{alertname="RuniRunsWait"}', value: 1 }

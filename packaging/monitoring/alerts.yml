@@ -8,6 +8,12 @@ groups:
         annotations:
           summary: "The last run of {{ $labels.scenario }} in {{ $labels.environment }} has failed."
           description: "`runi why {{ $labels.scenario }} --env {{ $labels.environment }}` explains it."
+      - alert: RuniScheduleLate
+        expr: max without (instance) (runi_schedule_late_seconds) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.scenario }} in {{ $labels.environment }} is late for its schedule."
+          description: "`runi schedules --late` says by how much, and why."
       - alert: RuniDataIsOld
         expr: max without (instance) (runi_last_run_failed_checks{kind="freshness"}) > 0
         labels: { severity: warning }

@@ -2,6 +2,7 @@
 
 use crate::limits::Groups;
 use crate::slice::{NOT_ISOLATED, SIGNALLED};
+use runi_api::v1::QuarantinedRow;
 use runi_api::v1::SliceUsage;
 use runi_api::v1::run::State;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
@@ -31,6 +32,7 @@ pub(crate) struct End {
     pub usage: Option<SliceUsage>,
     /// As JSON. Empty if the run did not come so far, or if it is too large.
     pub record: String,
+    pub examples: Vec<QuarantinedRow>,
     /// Whether the run has failed because the slice of a step had ended.
     pub has_lost_a_step: bool,
 }
@@ -45,6 +47,7 @@ impl End {
             duration: Duration::ZERO,
             usage: None,
             record: String::new(),
+            examples: Vec::new(),
             has_lost_a_step: false,
         }
     }
@@ -64,8 +67,20 @@ impl End {
         };
         let has_lost_a_step = state == State::Failed && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record.map(Value::to_string).filter(|record| record.len() <= MAX_RECORD).unwrap_or_default();
-        Self { state, reason, cause, reported, duration: Duration::ZERO, usage: None, record, has_lost_a_step }
+        Self { state, reason, cause, reported, duration: Duration::ZERO, usage: None, record, examples: examples(&output), has_lost_a_step }
     }
+}
+
+/// The examples of quarantined rows in what a run has reported.
+fn examples(output: &Value) -> Vec<QuarantinedRow> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let example = |row: &Value| QuarantinedRow {
+        stage: text(&row["stage"]),
+        errors: row["errors"].as_array().into_iter().flatten().map(text).collect(),
+        row: row["row"].as_u64().unwrap_or_default(),
+        record: text(&row["record"]),
+    };
+    output["quarantined"].as_array().into_iter().flatten().map(example).collect()
 }
 
 /// The same, whichever process of the slice a signal has killed.

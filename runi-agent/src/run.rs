@@ -66,6 +66,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         state: end.state.into(),
         reason: end.reason,
         record: end.record,
+        examples: end.examples,
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };

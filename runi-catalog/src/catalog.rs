@@ -5,6 +5,7 @@ use runi_model::contract::{Contract, Mask};
 use runi_model::graph::Graph;
 use runi_model::ir::{ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place};
 use runi_model::name::slug;
+use runi_model::schedule::Schedule;
 use runi_model::sql::Certainty;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub struct Writer {
     pub scenario: String,
     pub sink: String,
     pub is_quarantine: bool,
+    pub schedule: Option<Schedule>,
 }
 
 /// The position of a dataset, and that of one of its columns.
@@ -204,7 +206,12 @@ impl Catalog {
         let at = self.add(pipeline, place, &sink.location);
         if let Some(dataset) = self.datasets.get_mut(at) {
             let is_quarantine = sink.route == Route::Invalid;
-            dataset.writer = Some(Writer { scenario: pipeline.slug.clone(), sink: sink.name.clone(), is_quarantine });
+            dataset.writer = Some(Writer {
+                scenario: pipeline.slug.clone(),
+                sink: sink.name.clone(),
+                is_quarantine,
+                schedule: pipeline.schedule.clone(),
+            });
             dataset.contract.clone_from(&sink.contract);
             dataset.columns = sink.columns.iter().map(|column| Column::new(&column.name, &column.ty, column.mask.clone())).collect();
         }

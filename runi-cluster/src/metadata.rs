@@ -8,7 +8,7 @@ use crate::records::{ALL, DEPLOYMENTS, RESULTS, from_json, message, new_ids, sce
 use crate::runs::{WHOSE_OUTPUT, now};
 use prost::Message;
 use runi_api::v1::run::State;
-use runi_api::v1::{Annotation, ContractVersion, RunSummary};
+use runi_api::v1::{Annotation, ContractVersion, QuarantinedRow, Run, RunSummary};
 use runi_catalog::{Catalog, Dataset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -24,6 +24,18 @@ const KEPT_CONTRACTS: usize = 100;
 const MAX_ANNOTATIONS: usize = 50;
 const MAX_NAME: usize = 64;
 const MAX_TEXT: usize = 2000;
+
+/// How long examples of quarantined rows are kept, and their greatest size together, in bytes. They have values, so they must not stay.
+const EXAMPLES_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+const MAX_EXAMPLES: usize = 64 << 10;
+
+#[derive(Clone, PartialEq, Message)]
+struct Examples {
+    #[prost(string, tag = "1")]
+    run: String,
+    #[prost(message, repeated, tag = "2")]
+    rows: Vec<QuarantinedRow>,
+}
 
 /// Sorted by name.
 #[derive(Clone, PartialEq, Message)]
@@ -57,6 +69,33 @@ pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunS
         transaction = transaction.put(format!("{RESULTS}{path}"), run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
+}
+
+fn examples_key(run: &Run) -> String {
+    format!("examples/{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario))
+}
+
+/// Replaces the examples of the quarantined rows of a scenario with those of a run.
+pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<QuarantinedRow>) -> Result<(), BarnError> {
+    let (key, examples) = (examples_key(run), Examples { run: run.id.clone(), rows });
+    let mut transaction = Transaction::default();
+    if !examples.rows.is_empty() && examples.encoded_len() <= MAX_EXAMPLES {
+        transaction = transaction.put(&key, examples.encode_to_vec()).grant(&run.id, SystemTime::now() + EXAMPLES_TIME, [&key]);
+    }
+    // A lease has the id of its run.
+    if let Some(earlier) = barn.get(&key)? {
+        transaction = transaction.revoke(&message::<Examples>(&earlier)?.run);
+    }
+    if transaction.is_empty() {
+        return Ok(());
+    }
+    barn.commit(transaction).await.map(drop)
+}
+
+/// Only the last run of a scenario has examples.
+pub(crate) fn examples(barn: &Barn, run: &Run) -> Result<Vec<QuarantinedRow>, BarnError> {
+    let stored = barn.get_leased(&examples_key(run))?.map(|(entry, _)| message::<Examples>(&entry)).transpose()?;
+    Ok(stored.filter(|examples| examples.run == run.id).unwrap_or_default().rows)
 }
 
 /// The runs of the scenarios of a dataset, newest first. `before` is the id of a run, or empty.

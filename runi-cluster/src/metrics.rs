@@ -9,6 +9,8 @@ use crate::cluster::Cluster;
 use crate::deployment::Deployment;
 use crate::records::{self, ALL, DEPLOYMENTS, HERDS, from_json, json};
 use crate::roles::{StoredHerd, decide};
+use crate::runs::seconds_now;
+use crate::schedules;
 use crate::usage::{TOTALS, scenario_key};
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
@@ -34,6 +36,7 @@ const CORES: Metric = Metric("runi_capacity_cores", "The cores of all connected 
 const MEMORY: Metric = Metric("runi_capacity_memory_bytes", "The memory of all connected agents that are not drained.");
 const ACTIVE: Metric = Metric("runi_active_runs", "Runs that have not ended.");
 const WAIT: Metric = Metric("runi_longest_wait_seconds", "The age of the oldest run that waits.");
+const LATE: Metric = Metric("runi_schedule_late_seconds", "For how long a success of a scenario with a schedule is overdue.");
 const RESERVED_CORES: Metric = Metric("runi_reserved_cores", "The cores that running slices may use.");
 const RESERVED_MEMORY: Metric = Metric("runi_reserved_memory_bytes", "The memory that running slices may use.");
 const BUDGET: Metric =
@@ -120,6 +123,13 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
     for (name, budget) in budgets(barn, declared.values().filter(|herd| active.contains_key(&herd.name)))? {
         for (limit, amount) in [("warn", budget.warn), ("stop", budget.stop)].into_iter().filter(|(_, amount)| *amount > 0.0) {
             metrics.add(BUDGET, &[("herd", &name), ("limit", limit)], budget.spent / amount);
+        }
+    }
+    for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+        for one in schedules::describe(barn, &from_json(&entry)?, seconds_now())?.iter().filter(|one| active.contains_key(&one.herd)) {
+            let names =
+                [("herd", &one.herd), ("workspace", &one.workspace), ("environment", &one.environment), ("scenario", &one.scenario)];
+            metrics.add(LATE, &names.map(|(label, name)| (label, name.as_str())), one.late_seconds as f64);
         }
     }
     let queue = records::queue(barn)?;

@@ -11,6 +11,7 @@
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
 //! | `ended/RUN` | nothing; there from the end of a run until the schedules have noticed it |
+//! | `examples/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | some rows that the last run has quarantined; has a lease |
 //! | `fleets/HASH` | what the agents have offered in some rounds |
 //! | `growth` | the machines that the cluster has added by itself |
 //! | `issuer` | the address of the machine that has founded the cluster, as an issuer of tokens for runs |

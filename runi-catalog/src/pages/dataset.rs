@@ -94,6 +94,10 @@ fn about(site: &Site<'_>, Row { catalog, dataset, outcome }: Row<'_>) -> Markup 
         ("Compliance", of_contract(&|contract| Some(contract.compliance.join(", ")))),
         ("Retention", of_contract(&|contract| Some(contract.retention?.to_string()))),
         ("Written by", text(dataset.writer.as_ref().map_or("", |writer| &writer.scenario))),
+        (
+            "Schedule",
+            html! { @if let Some(schedule) = dataset.writer.as_ref().and_then(|writer| writer.schedule.as_ref()) { code { (schedule) } } },
+        ),
         ("Format", text(dataset.format)),
         ("Herd", text(&dataset.herd)),
         ("Workspace", html! { (catalog.workspace) ", " (catalog.environment) }),

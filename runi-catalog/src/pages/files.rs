@@ -83,7 +83,7 @@ pub fn write_all<E>(
         }
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
             let run = described(record, catalog, herd);
-            write(&file, &super::run(&site, &run, Some(catalog)))?;
+            write(&file, &super::run(&site, &run, Some(catalog), &[]))?;
             let summary = summarize(&run);
             if is_current && outcome.last.is_none() && run.state() != State::Cancelled {
                 outcome.last = Some(summary.clone());

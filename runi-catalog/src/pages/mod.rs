@@ -1,6 +1,7 @@
 //! The pages as HTML. They need no script. All are in one directory and link to each other by name, so they also work as files.
 
 mod cluster;
+mod cost;
 mod dataset;
 mod datasets;
 mod files;
@@ -9,6 +10,7 @@ mod parts;
 mod runs;
 
 pub use cluster::{HerdRow, herds, machines};
+pub use cost::cost;
 pub use dataset::{History, columns, dataset};
 pub use datasets::{Row, datasets};
 pub use files::write_all;
@@ -43,6 +45,7 @@ pub enum Name<'a> {
     Quarantine,
     Herds,
     Machines,
+    Cost,
 }
 
 impl<'a> Name<'a> {
@@ -57,6 +60,7 @@ impl<'a> Name<'a> {
             ("quarantine", "") => Self::Quarantine,
             ("herds", "") => Self::Herds,
             ("machines", "") => Self::Machines,
+            ("cost", "") => Self::Cost,
             ("dataset", id) if is_id(id) => Self::Dataset(id),
             ("columns", id) if is_id(id) => Self::Columns(id),
             ("run", id) if is_id(id) => Self::Run(id),
@@ -75,17 +79,19 @@ impl<'a> Name<'a> {
             Self::Quarantine => "quarantine.html".to_owned(),
             Self::Herds => "herds.html".to_owned(),
             Self::Machines => "machines.html".to_owned(),
+            Self::Cost => "cost.html".to_owned(),
         }
     }
 }
 
 /// The pages in the menu. Only a cluster has those after the first three.
-const MENU: [(Name<'static>, &str); 5] = [
+const MENU: [(Name<'static>, &str); 6] = [
     (Name::Datasets, "Datasets"),
     (Name::Runs, "Runs"),
     (Name::Quarantine, "Quarantine"),
     (Name::Herds, "Herds"),
     (Name::Machines, "Machines"),
+    (Name::Cost, "Cost"),
 ];
 
 /// Who looks at the pages, and when.

@@ -6,7 +6,7 @@ use crate::catalog::Catalog;
 use crate::summary::{self, sum, without_credentials};
 use maud::{Markup, html};
 use runi_api::v1::run::State;
-use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
+use runi_api::v1::{BrokenRule, CheckResult, QuarantinedRow, Run, RunSummary};
 use runi_model::record::{FileRecord, RunRecord, StageRecord};
 use runi_model::text::{bytes, duration, number, plural};
 use std::cmp::Reverse;
@@ -61,9 +61,9 @@ pub fn runs(site: &Site<'_>, runs: &[RunSummary], older: &str) -> String {
     site.page(Name::Runs, "Runs", &content)
 }
 
-/// `catalog` is that of its workspace and environment, if it still has one.
+/// `catalog` is that of its workspace and environment, if it still has one. `examples` are some of the rows that it has quarantined.
 #[must_use]
-pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>) -> String {
+pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>, examples: &[QuarantinedRow]) -> String {
     let record = serde_json::from_str::<RunRecord>(&run.record).ok();
     let class = match run.state() {
         State::Succeeded => "good",
@@ -84,6 +84,14 @@ pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>) -> String {
             ("ID", html! { code { (run.id) } }),
         ]))
         @if let Some(record) = &record { (recorded(site, run, record, catalog)) }
+        @if !examples.is_empty() {
+            h2 { "Examples of quarantined rows" }
+            (table("Examples", ["Reason", "Stage", "Record"], examples.iter().map(|example| [
+                html! { @for error in &example.errors { div { (sentence(error)) } } },
+                html! { (example.stage) @if example.row > 0 { small { "row " (number(example.row)) } } },
+                html! { code { (example.record) } },
+            ])))
+        }
         @if !run.events.is_empty() {
             h2 { "Events" }
             (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&without_credentials(&event.message))])))
@@ -170,6 +178,7 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
                 @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
+            @if !places.is_empty() { p { (sentence(&format!("`runi replay {}` brings mended rows to the outputs.", run.scenario))) } }
         }
     };
     site.page(Name::Quarantine, "Quarantine", &content)

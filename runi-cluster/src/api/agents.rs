@@ -3,6 +3,7 @@
 use super::caller;
 use crate::barn::{Entry, Transaction};
 use crate::cluster::{Cluster, status};
+use crate::metadata;
 use crate::records::{self, log_prefix};
 use crate::runs::{change, lose};
 use crate::usage::end_attempt;
@@ -131,7 +132,7 @@ impl api::agents_server::Agents for AgentsService {
 
     async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record, usage, work } = request.into_inner();
+        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples } = request.into_inner();
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
@@ -161,6 +162,9 @@ impl api::agents_server::Agents for AgentsService {
             }
             if self.0.save_work(&run, revision, work.clone()).await.map_err(status)? {
                 attempt.iter().for_each(|attempt| self.0.agents.forget(&name, attempt));
+                if let Err(error) = metadata::remember_examples(&self.0.barn, &run, examples).await {
+                    tracing::debug!(%error, "the examples of quarantined rows are not stored");
+                }
                 return Ok(Response::new(api::Acknowledged {}));
             }
         }

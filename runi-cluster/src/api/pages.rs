@@ -9,6 +9,9 @@ use crate::cluster::status;
 use crate::metadata;
 use crate::records::{self, ALL, HERDS, from_json, scenario_path};
 use crate::roles::StoredHerd;
+use crate::runs::seconds_now;
+use crate::schedules;
+use runi_api::v1::get_cost_request::Level;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Resources};
 use runi_catalog::pages::{self, HerdRow, History, Name, Row, Site, parameter};
@@ -16,7 +19,7 @@ use runi_catalog::{Catalog, Dataset, Health, Outcome, summarize};
 use runi_lang::workspace::Permission;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use tonic::{Code, Request, Response, Status};
 
 /// How many runs the list of runs shows at once, and the page of a dataset.
@@ -103,7 +106,16 @@ impl View {
                     _ => error,
                 })?;
                 let is_own = |catalog: &&Arc<Catalog>| catalog.workspace == run.workspace && catalog.environment == run.environment;
-                pages::run(site, &run, self.catalogs.iter().find(is_own).map(AsRef::as_ref))
+                let examples = match service.can(&self.caller, Permission::ReadRows, &run.herd)? {
+                    true => metadata::examples(&service.0.barn, &run).map_err(status)?,
+                    false => Vec::new(),
+                };
+                pages::run(site, &run, self.catalogs.iter().find(is_own).map(AsRef::as_ref), &examples)
+            }
+            Name::Cost => {
+                let by = if parameter(query, "by") == "dataset" { Level::Dataset } else { Level::Scenario };
+                let request = api::GetCostRequest { to: parameter(query, "to"), by: by.into(), ..Default::default() };
+                pages::cost(site, service.cost(self.request(request)).await?.get_ref(), by == Level::Dataset)
             }
             Name::Herds => pages::herds(site, &self.herds()?),
             Name::Machines => pages::machines(site, service.show_status(self.request(api::GetStatusRequest {})).await?.get_ref()),
@@ -115,6 +127,19 @@ impl View {
         let mut outcomes = outcomes(&self.service.0.barn).map_err(status)?;
         for outcome in outcomes.values_mut() {
             outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| !self.runs.contains(&last.herd));
+        }
+        let now = seconds_now();
+        for catalog in &self.catalogs {
+            let states = schedules::states(&self.service.0.barn, &catalog.workspace, &catalog.environment).map_err(status)?;
+            for dataset in &catalog.datasets {
+                let seconds =
+                    dataset.writer.as_ref().and_then(|writer| Some(states.get(&writer.scenario)?.lateness(writer.schedule.as_ref()?, now)));
+                if let Some((seconds, path)) =
+                    seconds.filter(|seconds| *seconds > 0).and_then(|seconds| Some((seconds, writer_path(catalog, dataset)?)))
+                {
+                    outcomes.entry(path).or_default().late = Some(Duration::from_secs(seconds));
+                }
+            }
         }
         Ok(outcomes)
     }

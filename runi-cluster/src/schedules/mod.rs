@@ -193,6 +193,13 @@ pub(crate) fn describe(barn: &Barn, deployment: &Deployment, now: i64) -> Result
     Ok(described)
 }
 
+/// The states of the schedules in an environment, by scenario.
+pub(crate) fn states(barn: &Barn, workspace: &str, environment: &str) -> Result<BTreeMap<String, State>, BarnError> {
+    let prefix = schedule_prefix(workspace, environment);
+    let state = |entry: &crate::barn::Entry| Ok((entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), from_json(entry)?));
+    barn.list(&prefix, "", ALL)?.0.iter().map(state).collect()
+}
+
 /// What has become of the last run of a scenario, unless it has succeeded.
 fn trouble(barn: &Barn, schedule: &api::Schedule) -> Result<Option<String>, BarnError> {
     let api::Schedule { workspace, environment, scenario, .. } = schedule.clone();

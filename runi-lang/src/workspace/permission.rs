@@ -35,6 +35,9 @@ pub enum Permission {
     WriteSecrets,
     #[serde(rename = "write:annotations")]
     WriteAnnotations,
+    /// Examples of quarantined rows, without their sensitive cells.
+    #[serde(rename = "read:rows")]
+    ReadRows,
     /// Also overrides.
     #[serde(rename = "approve:plans")]
     ApprovePlans,
@@ -49,7 +52,14 @@ const GROUPS: [(&str, &[Permission]); 4] = [
     ("run", &[Permission::StartRuns, Permission::CancelRuns, Permission::PauseSchedules]),
     (
         "approve",
-        &[Permission::ApplyScenarios, Permission::ApplyHerd, Permission::ApprovePlans, Permission::ReadAudit, Permission::WriteAnnotations],
+        &[
+            Permission::ApplyScenarios,
+            Permission::ApplyHerd,
+            Permission::ApprovePlans,
+            Permission::ReadAudit,
+            Permission::WriteAnnotations,
+            Permission::ReadRows,
+        ],
     ),
     ("secrets", &[Permission::WriteSecrets]),
 ];
@@ -125,6 +135,7 @@ impl Permission {
             Self::ApprovePlans => ("approve:plans", "approve changes"),
             Self::WriteSecrets => ("write:secrets", "change secrets"),
             Self::WriteAnnotations => ("write:annotations", "annotate datasets"),
+            Self::ReadRows => ("read:rows", "see quarantined rows"),
         }
     }
 }

@@ -1,16 +1,17 @@
 //! What the cluster knows about datasets, and who can see it in the dashboard. `.ci/dashboard` uses the pages in a browser.
 
 use super::tokens::two_herds;
-use super::{Cluster, MEMBER};
+use super::{Cluster, MEMBER, PATIENCE};
 use crate::support::Space;
 use runi_api::Credentials;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::time::Instant;
 
 /// `theirs` of the herd `other` reads what `ours` of the herd `team` writes. Of its three rows, one is bad.
 fn chain() -> Space {
-    let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nreader = { members = [\"@cat\"], only = [\"read:catalog\"] }";
+    let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nsupport = [\"@dan\"]\nreader = { members = [\"@cat\"], only = [\"read:catalog\"] }";
     let space = two_herds(roles);
     space.write("contracts/row.contract", "Contract: Row\n  @version(1.0.0)\n  @owner(\"<i>Sales\")\n\n  id  int64\n");
     space.write("data/rows.csv", "id\n1\n2\nthree\n");
@@ -54,9 +55,19 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    ["ada", "bob", "cat", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    ["ada", "bob", "cat", "dan", "eve"].iter().for_each(|name| cluster.add_account(root, name));
     assert!(cluster.page("bob", "").1.contains("1 row quarantined"));
     assert!(cluster.page("bob", "quarantine.html").1.contains("quarantined 1 row in 1 scenario"));
+    let last: Value = serde_json::from_str(&cluster.text(root, &["catalog", "out/ours.csv", "--format", "json"])).unwrap();
+    let last = format!("run-{}.html", last["runs"][0]["id"].as_str().unwrap());
+    // The examples are stored a moment after the run has ended.
+    let start = Instant::now();
+    while !cluster.page("bob", &last).1.contains("three") {
+        assert!(start.elapsed() < PATIENCE, "the page has no example");
+    }
+    let (status, page) = cluster.page("dan", &last);
+    assert!(status == 200 && !page.contains("three"), "{page}");
+    assert!(cluster.page("bob", "cost.html?by=dataset").1.contains("out/ours.csv"));
     space.replace("contracts/row.contract", "1.0.0", "1.0.1");
     cluster.text(root, &["apply", "--wait"]);
     space.write("data/rows.csv", "id\none\n");
@@ -100,7 +111,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     for part in ["Failed", "does not hold", "&lt;b&gt;No ids", "&lt;i&gt;Sales", "data of another herd", "data/rows.csv", "1.0.0"] {
         assert!(page.contains(part), "{part}: {page}");
     }
-    for name in ["", "runs.html", "quarantine.html", "herds.html", "machines.html", &dataset, &columns, &run] {
+    for name in ["", "runs.html", "quarantine.html", "herds.html", "machines.html", "cost.html", &dataset, &columns, &run] {
         let (status, page) = cluster.page("bob", name);
         assert!(status == 200 && !page.contains("theirs") && !page.contains("@ada") && !page.contains(&id(&theirs)), "{name}: {page}");
         let (status, page) = cluster.page("eve", name);
