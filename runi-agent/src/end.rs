@@ -35,6 +35,8 @@ pub(crate) struct End {
     pub examples: Vec<QuarantinedRow>,
     /// Whether the run has failed because the slice of a step had ended.
     pub has_lost_a_step: bool,
+    /// Whether this was because another agent is lost. Then the run can succeed elsewhere.
+    pub is_lost: bool,
 }
 
 impl End {
@@ -49,6 +51,7 @@ impl End {
             record: String::new(),
             examples: Vec::new(),
             has_lost_a_step: false,
+            is_lost: false,
         }
     }
 
@@ -67,7 +70,18 @@ impl End {
         };
         let has_lost_a_step = state == State::Failed && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record.map(Value::to_string).filter(|record| record.len() <= MAX_RECORD).unwrap_or_default();
-        Self { state, reason, cause, reported, duration: Duration::ZERO, usage: None, record, examples: examples(&output), has_lost_a_step }
+        Self {
+            state,
+            reason,
+            cause,
+            reported,
+            duration: Duration::ZERO,
+            usage: None,
+            record,
+            examples: examples(&output),
+            has_lost_a_step,
+            is_lost: false,
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! run        runs one scenario, and reports how it ended
 //! steps      the slices of steps with `@resources`
 //! build      builds and tests a commit for the member on this machine
+//! executors  the slices of such steps on other agents
 //! end        why a run has ended
 //! usage      measures what a slice has used
 //! places     which files of the machine a scenario can use
@@ -18,6 +19,7 @@
 mod agent;
 mod build;
 mod end;
+mod executors;
 mod leftovers;
 mod limits;
 mod memory;
@@ -30,6 +32,7 @@ mod steps;
 mod usage;
 
 pub use agent::{Agent, Connections, Options};
+pub use executors::Link;
 pub use limits::allow_many_files;
 pub use memory::protect_memory;
 pub use places::DataDirectory;

@@ -98,13 +98,15 @@ impl Places {
         let mount = |(target, (base, path, writable)): (PathBuf, (PathBuf, PathBuf, bool))| Mount { target, base, path, writable };
         Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).collect() })
     }
+}
 
-    /// Creates the directory for the temporary files of steps. They have no names, so it always looks empty.
-    pub(crate) fn spills(&self, run: &Run) -> Result<Mount, String> {
-        let path = state_of(run, "steps");
-        create(&self.root, &self.root.join(&path))?;
-        Ok(Mount { target: SPILLS.into(), base: self.root.clone(), path, writable: true })
-    }
+/// Creates the directory for the temporary files of steps. They have no names, so it always looks empty.
+pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, String> {
+    let root = directories_of(&run.herd, directories).into_iter().next();
+    let root = root.ok_or_else(|| format!("the agent has no data directory for the herd `{}`", run.herd))?;
+    let path = state_of(run, "steps");
+    create(root, &root.join(&path))?;
+    Ok(Mount { target: SPILLS.into(), base: root.to_owned(), path, writable: true })
 }
 
 /// A directory that belongs to one scenario, relative to the data directory.

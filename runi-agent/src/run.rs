@@ -10,11 +10,12 @@ use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, Repo
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
+use runi_telemetry::Cause;
 use runi_telemetry::{OwnPlace, Work};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
+use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
@@ -40,7 +41,7 @@ pub(crate) fn name(run: &Run) -> String {
     format!("{}-{}", run.id, run.attempt)
 }
 
-pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<bool>) {
+pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Receiver<bool>) {
     let run = start.run.clone().unwrap_or_default();
     let attempt = Attempt { run: run.id.clone(), number: run.attempt };
     let archive = agent.options.directory.join("artifacts").join(format!("{}.tar", name(&run)));
@@ -52,8 +53,10 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         Err(reason) => Err(reason.clone()),
     };
     let mut end = executed.unwrap_or_else(End::failed);
-    if end.has_lost_a_step {
-        (end.cause, end.reason) = steps.lost().await.unwrap_or((end.cause, end.reason));
+    if end.has_lost_a_step
+        && let Some(loss) = steps.lost().await
+    {
+        (end.cause, end.reason, end.is_lost) = (loss.cause, loss.reason, loss.cause == Cause::Lost);
     }
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
     let usage = Usage { duration_ms: end.duration.as_millis() as u64, cause: end.cause.as_str().to_owned(), slices, ..Usage::default() };
@@ -67,6 +70,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         reason: end.reason,
         record: end.record,
         examples: end.examples,
+        is_lost: end.is_lost,
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
@@ -84,7 +88,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
 
 /// An error says why the run could not start.
 async fn execute(
-    agent: &Agent,
+    agent: &Arc<Agent>,
     start: Start,
     run: &Run,
     pipeline: &Pipeline,
@@ -96,10 +100,10 @@ async fn execute(
     let begin = Instant::now();
     let places = Places::of(pipeline, run, &start.outputs, &agent.options.data)?;
     // Other systems have no limits, so the run computes all steps itself.
-    if cfg!(target_os = "linux") && !run.steps.is_empty() {
-        steps.start(agent, run, &places.spills(run)?).await?;
+    if cfg!(target_os = "linux") {
+        steps.start(agent, run, &start.peers).await?;
     }
-    let limits = steps.rest(run.limits.unwrap_or_default());
+    let limits = steps.rest(run);
     let groups = agent.limits.create(&name(run), &limits).map_err(|error| format!("cannot limit the run: {error}"))?;
     #[cfg(unix)]
     let relay = if start.hosts.is_empty() { None } else { Some(relay(agent, run, start.hosts.clone())?) };
@@ -109,10 +113,10 @@ async fn execute(
     let socket = None;
     let mut slice = slice(agent, start, run, archive, places, &limits, socket);
     slice.groups.clone_from(&groups.paths);
-    for (number, step) in steps.0.iter().enumerate() {
+    for (number, (step, socket, limits)) in steps.sockets().enumerate() {
         let path = format!("/run/step-{number}.sock");
-        slice.mounts.push(shown(&step.socket, &path));
-        slice.steps.insert(step.name.clone(), StepSocket { path: path.into(), memory: engine_memory(&step.limits) });
+        slice.mounts.push(shown(socket, &path));
+        slice.steps.entry(step.clone()).or_default().push(StepSocket { path: path.into(), memory: engine_memory(limits) });
     }
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());

@@ -1,19 +1,22 @@
 //! The slices of steps with `@resources`.
 //!
 //! Such a slice has no data, no network and no secret. Its standard output is a socket on which it accepts connections, and only the slice of
-//! its run sees the file of this socket.
+//! its run sees the file of this socket. If the slice is an executor on another machine, the two agents pass these connections on.
 
 use crate::agent::Agent;
 use crate::end::End;
+use crate::executors::Remote;
 use crate::limits::Groups;
+use crate::places::spills;
 use crate::run::{name, socket_path, spawn};
 use crate::slice::{Mount, SPILLS, Slice};
 use crate::usage;
-use runi_api::v1::{Resources, Run, SliceUsage};
+use runi_api::v1::{Peer, Resources, Run, SliceUsage};
 use runi_telemetry::Cause;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdin};
@@ -23,9 +26,10 @@ const MAX_ERROR: u64 = 16 << 10;
 /// How long the outer process of a slice may take to notice that the inner one has ended.
 const NOTICE: Duration = Duration::from_secs(10);
 
+/// A slice on this machine.
 pub(crate) struct Step {
-    pub name: String,
-    pub limits: Resources,
+    name: String,
+    limits: Resources,
     pub socket: PathBuf,
     child: Child,
     /// The slice ends when this is closed.
@@ -33,41 +37,103 @@ pub(crate) struct Step {
     groups: Groups,
 }
 
+/// Why a run has lost the slice of a step.
+#[derive(Clone)]
+pub(crate) struct Loss {
+    pub reason: String,
+    /// [`Cause::Lost`] if the agent of the slice is lost. Then the step has done nothing wrong.
+    pub cause: Cause,
+}
+
+impl Step {
+    /// `label` tells the slices of a run apart.
+    pub(crate) async fn start(agent: &Agent, run: &Run, label: &str, step: &str, limits: Resources) -> Result<Self, String> {
+        let groups = agent.limits.create(&format!("{}-{label}", name(run)), &limits);
+        let groups = groups.map_err(|error| format!("cannot limit the step `{step}`: {error}"))?;
+        let slice = Slice {
+            root: SPILLS.into(),
+            mounts: vec![spills(run, &agent.options.data)?],
+            mount_point: agent.options.directory.join("root"),
+            groups: groups.paths.clone(),
+            hostname: run.scenario.chars().take(63).collect(),
+            network: false,
+            hosts: Vec::new(),
+            temporary: 1 << 20,
+            files: BTreeMap::new(),
+            arguments: Vec::new(),
+            steps: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+        };
+        let socket = socket_path(agent, run, label);
+        let listener = listen(&socket).map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
+        let (child, input) = spawn(agent, slice, listener).await.inspect_err(|_| drop(std::fs::remove_file(&socket)))?;
+        Ok(Self { name: step.to_owned(), limits, socket, child, input, groups })
+    }
+
+    /// Waits until the slice ends by itself.
+    pub(crate) async fn wait(&mut self) {
+        let _ = self.child.wait().await;
+    }
+
+    /// Why it has ended. `None` if it is still there.
+    pub(crate) async fn failure(&mut self) -> Option<(Cause, String)> {
+        let status = self.child.try_wait().ok()??;
+        let mut printed = String::new();
+        let _ = self.child.stderr.take()?.take(MAX_ERROR).read_to_string(&mut printed).await;
+        let last_error = printed.lines().rfind(|line| line.starts_with("error")).unwrap_or(printed.trim());
+        let end = End::of(status, "", last_error, false, &self.groups, self.limits.memory);
+        Some((end.cause, end.reason))
+    }
+
+    /// Ends the slice at once. The result waits for this, removes what it had, and says what it has used.
+    pub(crate) fn stop(self) -> impl Future<Output = SliceUsage> {
+        let Self { name, socket, mut child, input, groups, .. } = self;
+        drop(input);
+        // A paused process would not notice it.
+        #[cfg(unix)]
+        crate::run::signal(&child, rustix::process::Signal::CONT);
+        async move {
+            let used = usage::measure(&name, &groups, usage::ended(&mut child).await);
+            let _ = child.wait().await;
+            drop(groups);
+            let _ = std::fs::remove_file(socket);
+            used
+        }
+    }
+}
+
+/// The slices of the steps of a run.
 #[derive(Default)]
-pub(crate) struct Steps(pub Vec<Step>);
+pub(crate) struct Steps {
+    here: Vec<Step>,
+    elsewhere: Vec<Remote>,
+}
 
 impl Steps {
-    /// `spills` is a directory for their temporary files. Call [`Self::stop`] also after an error.
-    pub(crate) async fn start(&mut self, agent: &Agent, run: &Run, spills: &Mount) -> Result<(), String> {
+    /// Call [`Self::stop`] also after an error.
+    pub(crate) async fn start(&mut self, agent: &Arc<Agent>, run: &Run, peers: &HashMap<String, Peer>) -> Result<(), String> {
         for (number, step) in run.steps.iter().enumerate() {
-            let limits = step.limits.unwrap_or_default();
-            let groups = agent.limits.create(&format!("{}-{number}", name(run)), &limits);
-            let groups = groups.map_err(|error| format!("cannot limit the step `{}`: {error}", step.step))?;
-            let slice = Slice {
-                root: SPILLS.into(),
-                mounts: vec![spills.clone()],
-                mount_point: agent.options.directory.join("root"),
-                groups: groups.paths.clone(),
-                hostname: run.scenario.chars().take(63).collect(),
-                network: false,
-                hosts: Vec::new(),
-                temporary: 1 << 20,
-                files: BTreeMap::new(),
-                arguments: Vec::new(),
-                steps: BTreeMap::new(),
-                secrets: BTreeMap::new(),
-            };
-            let socket = socket_path(agent, run, &number.to_string());
-            let listener = listen(&socket).map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
-            let (child, input) = spawn(agent, slice, listener).await.inspect_err(|_| drop(std::fs::remove_file(&socket)))?;
-            self.0.push(Step { name: step.step.clone(), limits, socket, child, input, groups });
+            self.here.push(Step::start(agent, run, &number.to_string(), &step.step, step.limits.unwrap_or_default()).await?);
+        }
+        for (number, executor) in (0..).zip(&run.executors) {
+            let (label, limits) = (executor_label(number), executor.limits.unwrap_or_default());
+            match peers.get(&executor.agent) {
+                Some(peer) => self.elsewhere.push(Remote::start(agent, run, number, executor, peer)?),
+                None => self.here.push(Step::start(agent, run, &label, &executor.step, limits).await?),
+            }
         }
         Ok(())
     }
 
-    /// What is left of the limits of a run for its own slice.
-    pub(crate) fn rest(&self, all: Resources) -> Resources {
-        self.0.iter().fold(all, |rest, step| Resources {
+    /// The step, the socket and the limits of each slice.
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = (&String, &PathBuf, &Resources)> {
+        let here = self.here.iter().map(|step| (&step.name, &step.socket, &step.limits));
+        here.chain(self.elsewhere.iter().map(|remote| (&remote.step, &remote.socket, &remote.limits)))
+    }
+
+    /// What is left of the limits of a run for its own slice. Executors are not a part of them.
+    pub(crate) fn rest(&self, run: &Run) -> Resources {
+        self.here.iter().take(run.steps.len()).fold(run.limits.unwrap_or_default(), |rest, step| Resources {
             cpu_milli: rest.cpu_milli.saturating_sub(step.limits.cpu_milli),
             memory: rest.memory.saturating_sub(step.limits.memory),
             io: rest.io.saturating_sub(step.limits.io),
@@ -75,40 +141,39 @@ impl Steps {
     }
 
     /// Why the slice of a step has ended early. `None` if all are still there.
-    pub(crate) async fn lost(&mut self) -> Option<(Cause, String)> {
+    pub(crate) async fn lost(&mut self) -> Option<Loss> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < NOTICE {
-            for step in &mut self.0 {
-                let Ok(Some(status)) = step.child.try_wait() else { continue };
-                let mut printed = String::new();
-                let _ = step.child.stderr.take()?.take(MAX_ERROR).read_to_string(&mut printed).await;
-                let last_error = printed.lines().rfind(|line| line.starts_with("error")).unwrap_or(printed.trim());
-                let end = End::of(status, "", last_error, false, &step.groups, step.limits.memory);
-                return Some((end.cause, format!("its step `{}` has failed: {}", step.name, end.reason)));
+            for step in &mut self.here {
+                if let Some((cause, why)) = step.failure().await {
+                    return Some(Loss { reason: format!("its step `{}` has failed: {why}", step.name), cause });
+                }
+            }
+            if let Some(loss) = self.elsewhere.iter().find_map(Remote::loss) {
+                return Some(loss);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         None
     }
 
-    /// Ends all slices, and removes what they had. Returns what they have used.
+    /// Ends all slices, and removes what they had. Returns what those on this machine have used.
     pub(crate) async fn stop(self) -> Vec<SliceUsage> {
-        let close = |Step { name, socket, child, input, groups, .. }| {
-            drop(input);
-            // A paused process would not notice it.
-            #[cfg(unix)]
-            crate::run::signal(&child, rustix::process::Signal::CONT);
-            (name, socket, child, groups)
-        };
+        let here: Vec<_> = self.here.into_iter().map(Step::stop).collect();
+        let elsewhere: Vec<_> = self.elsewhere.into_iter().map(Remote::stop).collect();
         let mut used = Vec::new();
-        for (name, socket, mut child, groups) in self.0.into_iter().map(close).collect::<Vec<_>>() {
-            used.push(usage::measure(&name, &groups, usage::ended(&mut child).await));
-            let _ = child.wait().await;
-            drop(groups);
-            let _ = std::fs::remove_file(socket);
+        for stopped in here {
+            used.push(stopped.await);
+        }
+        for stopped in elsewhere {
+            stopped.await;
         }
         used
     }
+}
+
+pub(crate) fn executor_label(number: u32) -> String {
+    format!("x{number}")
 }
 
 /// The run can connect at once, also before the slice accepts connections.

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-static STEPS: OnceLock<BTreeMap<String, StepSlice>> = OnceLock::new();
+static STEPS: OnceLock<BTreeMap<String, Vec<StepSlice>>> = OnceLock::new();
 
 /// The steps of this run that have slices of their own.
-pub(crate) fn steps() -> BTreeMap<String, StepSlice> {
+pub(crate) fn steps() -> BTreeMap<String, Vec<StepSlice>> {
     STEPS.get().cloned().unwrap_or_default()
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
         if slice.is_for_a_step() {
             return Some(Err(step::serve()));
         }
-        let _ = STEPS.set(slice.steps.iter().map(|(name, socket)| (name.clone(), step::reach(socket))).collect());
+        let _ = STEPS.set(slice.steps.iter().map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect())).collect());
     }
     let secrets = slice.take_secrets().into_iter().map(|(reference, value)| (reference, GivenSecret::new(value)));
     let _ = GIVEN_SECRETS.set(secrets.collect());

@@ -69,6 +69,11 @@ impl Agents {
         lock(&self.connected).get(&run.agent).is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
     }
 
+    /// Where other agents reach an agent.
+    pub(crate) fn address(&self, name: &str) -> Option<String> {
+        Some(lock(&self.connected).get(name)?.offer.address.clone())
+    }
+
     /// Forgets a run that has ended.
     pub(crate) fn forget(&self, agent: &str, attempt: &Attempt) {
         if let Some(agent) = lock(&self.connected).get_mut(agent) {
@@ -111,6 +116,7 @@ impl Agents {
             is_strict: agent.offer.unenforced.is_empty(),
             is_drained: drained.contains(name),
             is_full: full.contains(name),
+            is_reachable: !agent.offer.address.is_empty(),
         };
         open.map(node).collect()
     }

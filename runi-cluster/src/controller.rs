@@ -19,7 +19,7 @@ use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Members, Order, Run, order};
 use runi_lang::workspace::herd::{Herd, Network};
 use runi_telemetry::Work;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 /// How long an agent may be missing before others get its runs. It goes on with them meanwhile.
@@ -194,12 +194,13 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
                     explanations.push((run, revision));
                 }
             }
-            Ok(node) => {
+            Ok(placed) => {
                 round.add(request);
                 if let Some(warning) = budgets.get(&run.herd).and_then(budgets::warning) {
                     note(&mut run, warning);
                 }
-                run.agent.clone_from(&node.name);
+                run.agent.clone_from(&placed.agent.name);
+                run.executors.iter_mut().zip(placed.executors).for_each(|(executor, node)| executor.agent.clone_from(&node.name));
                 if let Some(deployment) = deployment.filter(|_| !run.interval.is_empty()) {
                     run.artifact.clone_from(&deployment.artifact);
                     run.again |= backfill::reads_new_rows(&cluster.barn, &run)?;
@@ -293,10 +294,19 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
     for one in run.overrides.clone() {
         note(&mut run, format!("gets {one}, which `{}` has set", one.by));
     }
-    change(&mut run, State::Running, runs_on(&agent));
+    let place = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
+    change(&mut run, State::Running, place);
     decided_in(&mut run, &round);
     let mut transaction =
         put_run(Transaction::default().require(records::run_key(&run.id), revision).require(machine, machine_revision), &run);
+    let mut peers = HashMap::new();
+    for name in run.executors.iter().map(|executor| &executor.agent).filter(|name| **name != agent).collect::<BTreeSet<_>>() {
+        let machine = format!("{MACHINES}{name}");
+        let known = records::json(&cluster.barn, &machine)?.zip(cluster.agents.address(name));
+        let Some(((KnownMachine { is_drained: false, serial, .. }, revision), address)) = known else { return Ok(()) };
+        transaction = transaction.require(machine, revision);
+        peers.insert(name.clone(), api::Peer { address, serial });
+    }
     if !secrets.is_empty() {
         let names: Vec<String> = secrets.keys().map(|reference| format!("`{reference}`")).collect();
         let action = format!("got {} for the run {} of `{}`", names.join(", "), run.id, run.scenario);
@@ -312,7 +322,7 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         Network::Everything => (true, Vec::new()),
     };
     let token = cluster.run_tokens.token(&run, &cluster.issuer()?)?;
-    let order = api::Start { run: Some(run.clone()), policy: policy.to_owned(), secrets, network, key, hosts, outputs, token };
+    let order = api::Start { run: Some(run.clone()), policy: policy.to_owned(), secrets, network, key, hosts, outputs, token, peers };
     if !cluster.agents.send(&agent, Order { order: Some(order::Order::Start(order)) }) {
         let revision = cluster.barn.get(&records::run_key(&run.id))?.map_or(0, |entry| entry.revision);
         lose(&mut run, &format!("the agent `{agent}` did not get it"));

@@ -3,7 +3,7 @@
 use crate::catalog::{self, Output};
 use crate::secrets::secret_scope;
 use runi_api::v1::action::Kind;
-use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
+use runi_api::v1::{Action, Executor, Plan, Resources, Run, StepLimits};
 use runi_catalog::Catalog;
 use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
@@ -86,7 +86,7 @@ pub(crate) struct Release {
 impl Deployed {
     /// What the slices of its steps need, and then that of the run.
     pub(crate) fn slices(&self) -> Vec<Needed> {
-        self.step_resources.values().copied().chain([self.resources.unwrap_or_default()]).collect()
+        self.step_resources.values().flat_map(|step| step.slices()).chain([self.resources.unwrap_or_default()]).collect()
     }
 }
 
@@ -245,10 +245,21 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &Deployed, herd: Option<&Herd>
     let cpu = Needed::divide_cpu(&slices, quotas.cpu_milli).unwrap_or_else(|| equal(quotas.cpu_milli));
     let memory = Needed::divide_memory(&slices, quotas.memory_bytes).unwrap_or_else(|| equal(quotas.memory_bytes));
     let io = quotas.io_bytes.unwrap_or_default().div_ceil(slices.len() as u64);
-    let limits = |cpu_milli, memory| Some(Resources { cpu_milli, memory, io });
-    run.limits = Some(Resources { cpu_milli: cpu.iter().sum(), memory: memory.iter().sum(), io: io.saturating_mul(slices.len() as u64) });
-    let steps = deployed.step_resources.keys().zip(cpu.into_iter().zip(memory));
-    run.steps = steps.map(|(step, (cpu_milli, memory))| StepLimits { step: step.clone(), limits: limits(cpu_milli, memory) }).collect();
+    let mut parts = cpu.into_iter().zip(memory).map(|(cpu_milli, memory)| Resources { cpu_milli, memory, io });
+    (run.steps, run.executors) = (Vec::new(), Vec::new());
+    for (step, needed) in &deployed.step_resources {
+        for (_, limits) in needed.slices().zip(&mut parts) {
+            match needed.executors {
+                Some(_) => run.executors.push(Executor { step: step.clone(), limits: Some(limits), agent: String::new() }),
+                None => run.steps.push(StepLimits { step: step.clone(), limits: Some(limits) }),
+            }
+        }
+    }
+    run.limits = parts.chain(run.steps.iter().filter_map(|step| step.limits)).reduce(|sum, more| Resources {
+        cpu_milli: sum.cpu_milli.saturating_add(more.cpu_milli),
+        memory: sum.memory.saturating_add(more.memory),
+        io: sum.io.saturating_add(more.io),
+    });
 }
 
 /// Covers everything that a run depends on. The pipeline does not contain the databases and the place for outputs of its environment.

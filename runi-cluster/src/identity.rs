@@ -30,7 +30,7 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 
 const MEMBER: &str = ".member.runi";
 const AGENT: &str = ".agent.runi";
-const SERIAL: &str = ".serial.runi";
+pub(crate) const SERIAL: &str = ".serial.runi";
 
 fn other(error: impl ToString) -> io::Error {
     io::Error::other(error.to_string())
@@ -123,6 +123,13 @@ struct Certified {
     since: SystemTime,
 }
 
+impl Certified {
+    fn decode(&self) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+        let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes()).map_err(other)?;
+        Ok((vec![certificate], PrivateKeyDer::from_pem_slice(self.key.as_bytes()).map_err(other)?))
+    }
+}
+
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Identity").field("name", &self.name).finish_non_exhaustive()
@@ -186,17 +193,26 @@ impl Identity {
     /// Servers accept clients with and without a certificate. The latter need a token.
     pub(crate) fn server_config(&self) -> io::Result<rustls::ServerConfig> {
         let provider = Arc::new(default_provider());
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.authority.as_bytes()).map_err(other)?).map_err(other)?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), Arc::clone(&provider));
         let verifier = verifier.allow_unauthenticated().build().map_err(other)?;
-        let own = self.certified();
-        let certificate = CertificateDer::from_pem_slice(own.certificate.as_bytes()).map_err(other)?;
-        let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).map_err(other)?;
+        let (certificates, key) = self.certified().decode()?;
         let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(other)?;
-        let mut config = config.with_client_cert_verifier(verifier).with_single_cert(vec![certificate], key).map_err(other)?;
+        let mut config = config.with_client_cert_verifier(verifier).with_single_cert(certificates, key).map_err(other)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
+    }
+
+    /// For connections to other agents.
+    pub(crate) fn client_config(&self) -> io::Result<rustls::ClientConfig> {
+        let (certificates, key) = self.certified().decode()?;
+        let config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
+        config.map_err(other)?.with_root_certificates(self.roots()?).with_client_auth_cert(certificates, key).map_err(other)
+    }
+
+    fn roots(&self) -> io::Result<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(self.authority.as_bytes()).map_err(other)?).map_err(other)?;
+        Ok(roots)
     }
 
     /// A connection to a server of the cluster, which the first call opens.

@@ -5,6 +5,7 @@
 //! records     what is stored under which key
 //! format      the version of files and messages
 //! identity    certificates
+//! links       encrypted connections between agents
 //! vault       encrypts secrets
 //! machines    the machines of the cluster, and how others join
 //! leave       how this machine leaves
@@ -77,6 +78,7 @@ mod growth;
 mod identity;
 mod leave;
 mod limits;
+mod links;
 mod logins;
 mod machines;
 mod metadata;

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::deployment::Deployment;
 use crate::records::{self, ALL, DEPLOYMENTS, HERDS, from_json, json};
 use crate::roles::{StoredHerd, decide};
-use crate::runs::seconds_now;
+use crate::runs::{reserved, seconds_now};
 use crate::schedules;
 use crate::usage::{TOTALS, scenario_key};
 use runi_api::v1::Run;
@@ -147,7 +147,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
     metrics.add(ACTIVE, &[herd, ("state", "running")], those(State::Running).count() as f64);
     let ages = those(State::Waiting).filter_map(|run| SystemTime::try_from(run.created?).ok()?.elapsed().ok());
     metrics.add(WAIT, &[herd], ages.max().unwrap_or_default().as_secs() as f64);
-    let limits = || those(State::Running).filter_map(|run| run.limits);
+    let limits = || those(State::Running).flat_map(reserved).map(|(_, limits)| limits);
     metrics.add(RESERVED_CORES, &[herd], limits().fold(0.0, |sum, limits| sum + limits.cpu_milli as f64) / 1000.0);
     metrics.add(RESERVED_MEMORY, &[herd], limits().fold(0.0, |sum, limits| sum + limits.memory as f64));
 }

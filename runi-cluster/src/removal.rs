@@ -65,7 +65,8 @@ impl Cluster {
             self.drain(name, true, name).await?;
         }
         let queue = queue(&self.barn).map_err(status)?;
-        let runs = queue.iter().filter(|(run, _)| run.state() == State::Running && run.agent == name).count();
+        let is_here = |run| crate::runs::reserved(run).any(|(agent, _)| agent == name);
+        let runs = queue.iter().filter(|(run, _)| run.state() == State::Running && is_here(run)).count();
         if runs == 0 {
             self.remove_machine(name, name).await?;
         }

@@ -11,7 +11,7 @@ use crate::deployment::{Deployed, Deployment, set_limits};
 use crate::usage::end_attempt;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
-use runi_api::v1::{Event, Priority, Run, Usage};
+use runi_api::v1::{Event, Priority, Resources, Run, Usage};
 use runi_lang::workspace::herd::Herd;
 use runi_model::ir;
 use runi_telemetry::Cause;
@@ -78,6 +78,12 @@ fn priority(deployed: &Deployed) -> Priority {
     }
 }
 
+/// What a run may use on which agent. An agent can come several times.
+pub(crate) fn reserved(run: &Run) -> impl Iterator<Item = (&String, Resources)> {
+    let executors = run.executors.iter().map(|executor| (&executor.agent, executor.limits.unwrap_or_default()));
+    std::iter::once((&run.agent, run.limits.unwrap_or_default())).chain(executors)
+}
+
 /// Adds an event.
 pub(crate) fn note(run: &mut Run, message: impl Into<String>) {
     run.events.push(Event { time: now(), message: message.into(), round: String::new() });
@@ -99,7 +105,10 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
             run.started = now();
             run.attempt += 1;
         }
-        State::Waiting | State::Unspecified => run.agent.clear(),
+        State::Waiting | State::Unspecified => {
+            run.agent.clear();
+            run.executors.iter_mut().for_each(|executor| executor.agent.clear());
+        }
         State::Succeeded | State::Failed | State::Cancelled | State::Skipped => run.ended = now(),
     }
     let message = if state == State::Succeeded { "succeeded".to_owned() } else { run.reason.clone() };

@@ -6,6 +6,7 @@ use crate::barn::{BarnError, Transaction};
 use crate::cluster::{Cluster, encode};
 use crate::cost;
 use crate::records::{self, has_ended, json};
+use crate::runs::reserved;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, SliceUsage, Usage};
@@ -94,7 +95,7 @@ impl Cluster {
         let (mut totals, revision) = json::<Totals>(&self.barn, &key)?.unwrap_or_default();
         if let Some(attempt) = &attempt {
             totals.add_attempt(attempt, &told.work);
-            let memory = run.limits.unwrap_or_default().memory;
+            let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
             transaction = cost::charge(&self.barn, transaction, &told, attempt, memory)?;
         }
         if let Some((cause, time)) = end {

@@ -65,7 +65,7 @@ pub struct Slice {
     pub arguments: Vec<String>,
     /// The steps of the run that have slices of their own, by name.
     #[serde(default)]
-    pub steps: BTreeMap<String, StepSocket>,
+    pub steps: BTreeMap<String, Vec<StepSocket>>,
     /// By reference, such as `secret://finance/mask-key`.
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
 }

@@ -26,6 +26,7 @@ fn title(run: &Run) -> String {
 /// Why a run is in its state, unless this is obvious.
 fn reason(run: &Run) -> String {
     match run.state() {
+        State::Running if !run.executors.is_empty() => run.reason.clone(),
         State::Succeeded | State::Running => String::new(),
         _ => run.reason.lines().next().unwrap_or_default().to_owned(),
     }

@@ -12,6 +12,8 @@ mod drift;
 #[cfg(target_os = "linux")]
 mod ends;
 #[cfg(target_os = "linux")]
+mod executors;
+#[cfg(target_os = "linux")]
 mod gate;
 mod gitops;
 #[cfg(target_os = "linux")]

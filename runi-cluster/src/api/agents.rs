@@ -3,6 +3,7 @@
 use super::caller;
 use crate::barn::{Entry, Transaction};
 use crate::cluster::{Cluster, status};
+use crate::identity::Owner;
 use crate::metadata;
 use crate::records::{self, log_prefix};
 use crate::runs::{change, lose};
@@ -102,6 +103,19 @@ impl api::agents_server::Agents for AgentsService {
         Ok(Response::new(api::UploadArtifactRequest { archive }))
     }
 
+    async fn get_executor(&self, request: Request<api::GetExecutorRequest>) -> Result<Response<Run>, Status> {
+        let name = agent(&request)?;
+        let api::GetExecutorRequest { run, attempt, executor, asked_by } = request.into_inner();
+        self.0.barn.catch_up().await.map_err(status)?;
+        let is_asked = |run: &Run| {
+            let owner = Owner { machine: Some(run.agent.clone()), serial: asked_by.clone(), ..Owner::default() };
+            let is_here = run.executors.get(executor as usize).is_some_and(|executor| executor.agent == name);
+            run.state() == State::Running && run.attempt == attempt && is_here && self.0.is_known(&owner)
+        };
+        let run = records::run(&self.0.barn, &run).map_err(status)?.map(|(run, _)| run).filter(is_asked);
+        run.map(Response::new).ok_or_else(|| Status::failed_precondition("the cluster has not placed such an executor on this agent"))
+    }
+
     async fn append_log(&self, request: Request<api::AppendLogRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
         let api::AppendLogRequest { attempt, offset, text } = request.into_inner();
@@ -132,7 +146,7 @@ impl api::agents_server::Agents for AgentsService {
 
     async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples } = request.into_inner();
+        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost } = request.into_inner();
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
@@ -152,11 +166,14 @@ impl api::agents_server::Agents for AgentsService {
                 State::Succeeded => Cause::Success,
                 State::Cancelled if was_stopped => Cause::Lost,
                 State::Cancelled => Cause::Cancelled,
+                _ if is_lost => Cause::Lost,
                 _ => Cause::named(&usage.cause),
             };
             end_attempt(&mut run, api::Usage { cause: cause.as_str().to_owned(), ..usage.clone() });
             if was_stopped {
                 lose(&mut run, &format!("the agent `{name}` was stopped"));
+            } else if is_lost {
+                lose(&mut run, &reason);
             } else {
                 change(&mut run, state, reason.clone());
             }

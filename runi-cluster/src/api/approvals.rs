@@ -17,6 +17,7 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
         let verb = match action.kind() {
             Kind::Add => "adds",
             Kind::Change => "changes",
+            Kind::Reschedule => "changes the schedule of",
             Kind::Remove => "removes",
             Kind::Run | Kind::Heal | Kind::Unspecified => continue,
         };

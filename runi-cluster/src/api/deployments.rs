@@ -55,6 +55,8 @@ pub(crate) struct Origin {
     pub authors: Vec<String>,
     /// For the end of the record in the audit log.
     pub phrase: String,
+    /// The span of whoever has asked for it. Empty if there is none.
+    pub traceparent: String,
 }
 
 pub(crate) enum Applied {
@@ -205,13 +207,13 @@ impl ClusterService {
     pub(super) async fn apply_plan(&self, request: Request<api::ApplyRequest>) -> Answer<api::ApplyResponse> {
         let caller = caller(&request)?;
         let key = Repeatable::of(&request, &caller);
-        let parent = traceparent(&request);
+        let origin = Origin { traceparent: traceparent(&request), ..Origin::default() };
         let plan = request.into_inner().plan.ok_or_else(|| Status::invalid_argument("`plan` is missing"))?;
         self.0.barn.catch_up().await.map_err(status)?;
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
             return Ok(Response::new(api::ApplyResponse { runs }));
         }
-        match self.apply_as(&caller, plan, key, Origin::default()).await? {
+        match self.apply_as(&caller, plan, key, origin).await? {
             Applied::Started(runs) => Ok(Response::new(api::ApplyResponse { runs })),
             Applied::Waiting(reason) => Err(Status::failed_precondition(format!("{reason}; then repeat this command"))),
         }
@@ -254,7 +256,7 @@ impl ClusterService {
             running.map(|action| action.scenario.clone()).filter(|name| wanted.scenarios.contains_key(name)).collect();
         let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
         let mut runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
-        runs.iter_mut().for_each(|run| run.traceparent.clone_from(&parent));
+        runs.iter_mut().for_each(|run| run.traceparent.clone_from(&origin.traceparent));
         let deployment = deployment_key(&wanted.workspace, &wanted.environment);
         let mut transaction = transaction.require(&deployment, plan.revision).put(&deployment, encode(wanted).map_err(status)?);
         for (name, revision) in &revisions {
@@ -350,8 +352,9 @@ impl ClusterService {
         let mut used: BTreeMap<_, _> =
             self.0.machine_names().map_err(status)?.into_iter().map(|name| (name, api::Resources::default())).collect();
         let queue = records::queue(&self.0.barn).map_err(status)?;
-        for (run, _) in queue.iter().filter(|(run, _)| run.state() == api::run::State::Running) {
-            let (total, limits): (&mut api::Resources, _) = (used.entry(run.agent.clone()).or_default(), run.limits.unwrap_or_default());
+        let running = queue.iter().filter(|(run, _)| run.state() == api::run::State::Running);
+        for (agent, limits) in running.flat_map(|(run, _)| crate::runs::reserved(run)) {
+            let total: &mut api::Resources = used.entry(agent.clone()).or_default();
             total.cpu_milli += limits.cpu_milli;
             total.memory += limits.memory;
         }

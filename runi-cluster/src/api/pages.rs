@@ -9,7 +9,7 @@ use crate::cluster::status;
 use crate::metadata;
 use crate::records::{self, ALL, HERDS, from_json, scenario_path};
 use crate::roles::StoredHerd;
-use crate::runs::seconds_now;
+use crate::runs::{reserved, seconds_now};
 use crate::schedules;
 use runi_api::v1::get_cost_request::Level;
 use runi_api::v1::run::State;
@@ -189,10 +189,11 @@ impl View {
         for (run, _) in records::queue(barn).map_err(status)? {
             let Some(row) = rows.get_mut(&run.herd) else { continue };
             if run.state() == State::Running {
-                let limits = run.limits.unwrap_or_default();
                 row.running += 1;
-                row.used.cpu_milli += limits.cpu_milli;
-                row.used.memory += limits.memory;
+                for (_, limits) in reserved(&run) {
+                    row.used.cpu_milli += limits.cpu_milli;
+                    row.used.memory += limits.memory;
+                }
             } else {
                 row.waiting += 1;
             }

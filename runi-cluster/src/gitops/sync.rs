@@ -165,7 +165,7 @@ impl Follower {
             // One transaction applies the commit and says so. So no leader applies it again.
             let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
             let phrase = format!(" from the commit {} of {}", progress.head, repository.url);
-            let origin = Origin { transaction, authors: progress.authors.clone(), phrase };
+            let origin = Origin { transaction, authors: progress.authors.clone(), phrase, ..Origin::default() };
             if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
                 set(progress, State::Waiting, &reason);
                 return Ok(());

@@ -300,7 +300,8 @@ impl Step<'_> {
     }
 
     async fn working(&self, name: &str, watched: &mut Watched) -> Result<bool, BarnError> {
-        let has_runs = self.queue.iter().any(|run| run.state() == run::State::Running && run.agent == name);
+        let has_runs =
+            self.queue.iter().any(|run| run.state() == run::State::Running && crate::runs::reserved(run).any(|(agent, _)| agent == name));
         let is_connected = self.node(name).is_some();
         if has_runs || self.demand.chosen.contains(name) || std::mem::replace(&mut watched.is_connected, is_connected) != is_connected {
             watched.since = None;

@@ -1,8 +1,10 @@
 //! Decides which agent gets a run. A decision depends only on the plain values here, so [`crate::decisions`] can store and repeat it.
 
+mod executors;
 #[cfg(test)]
 mod tests;
 
+use crate::runs::reserved;
 use runi_api::v1::{Priority, Resources, Run};
 use runi_lang::workspace::herd::{Herd, Quotas};
 use serde::{Deserialize, Serialize};
@@ -52,6 +54,9 @@ pub(crate) struct Node {
     pub is_drained: bool,
     /// Whether its disk has no room for the files of a run.
     pub is_full: bool,
+    /// Whether other agents can connect to it, so that it can have executors of their runs.
+    #[serde(default)]
+    pub is_reachable: bool,
 }
 
 /// What a herd demands of agents, and what its runs use.
@@ -70,13 +75,33 @@ struct Share {
 pub(crate) struct Request {
     pub run: String,
     pub herd: String,
+    /// On its own agent.
     pub needs: Amount,
+    /// What each of its executors needs in addition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub executors: Vec<Amount>,
 }
 
 impl Request {
     pub(crate) fn of(run: &Run) -> Self {
-        Self { run: run.id.clone(), herd: run.herd.clone(), needs: Amount::of(run.limits) }
+        let executors = run.executors.iter().map(|executor| Amount::of(executor.limits)).collect();
+        Self { run: run.id.clone(), herd: run.herd.clone(), needs: Amount::of(run.limits), executors }
     }
+
+    /// The run itself, and then its executors.
+    fn parts(&self) -> impl Iterator<Item = Amount> {
+        std::iter::once(self.needs).chain(self.executors.iter().copied())
+    }
+
+    fn total(&self) -> Amount {
+        self.parts().fold(Amount::default(), Amount::plus)
+    }
+}
+
+/// Where a run starts.
+pub(crate) struct Placement<'n> {
+    pub agent: &'n Node,
+    pub executors: Vec<&'n Node>,
 }
 
 /// Why a run cannot start.
@@ -122,28 +147,31 @@ impl Load {
         let mut load = Self { used: vec![Amount::default(); nodes.len()], herds };
         let positions: BTreeMap<&String, usize> = nodes.iter().enumerate().map(|(at, node)| (&node.name, at)).collect();
         for run in running {
-            load.count(&Request::of(run), positions.get(&run.agent).copied());
+            load.count(&Request::of(run), reserved(run).map(|(agent, _)| positions.get(agent).copied()));
         }
         load
     }
 
-    /// A run counts for its herd even while its agent is missing.
-    fn count(&mut self, request: &Request, node: Option<usize>) {
-        if let Some(used) = node.and_then(|at| self.used.get_mut(at)) {
-            *used = used.plus(request.needs);
+    /// A run counts for its herd even while its agent is missing. `nodes` has one for each of its parts.
+    fn count(&mut self, request: &Request, nodes: impl IntoIterator<Item = Option<usize>>) {
+        for (needs, node) in request.parts().zip(nodes) {
+            if let Some(used) = node.and_then(|at| self.used.get_mut(at)) {
+                *used = used.plus(needs);
+            }
         }
         let share = self.herds.entry(request.herd.clone()).or_default();
-        share.used = share.used.plus(request.needs);
+        share.used = share.used.plus(request.total());
         share.slices += 1;
     }
 
     /// Gives a run to an agent, or says why it has to wait. A run that waits changes nothing.
     ///
     /// Of the agents that have room, the fullest one is chosen, so that large runs find room on the others.
-    pub(crate) fn place<'n>(&mut self, request: &Request, nodes: &'n [Node]) -> Result<&'n Node, Wait> {
+    pub(crate) fn place<'n>(&mut self, request: &Request, nodes: &'n [Node]) -> Result<Placement<'n>, Wait> {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
         share.check_quotas(request)?;
-        let judged = || nodes.iter().zip(&self.used).map(|(node, used)| (node, *used, share.obstacle(request, node, *used)));
+        let judged =
+            || nodes.iter().zip(&self.used).map(|(node, used)| (node, *used, share.obstacle(&request.herd, request.needs, node, *used)));
         let possible = judged().enumerate().filter(|(_, (_, _, obstacle))| obstacle.is_none());
         let chosen = possible.min_by_key(|(_, (node, used, _))| {
             let Amount(cpu_milli, memory) = node.capacity.minus(*used);
@@ -154,8 +182,11 @@ impl Load {
             let closest = judged().filter(|(_, _, obstacle)| *obstacle == least).map(|(node, ..)| node);
             return Err(share.wait(request, least, closest));
         };
-        self.count(request, Some(at));
-        Ok(node)
+        if !request.executors.is_empty() {
+            return self.place_with_executors(&share, request, nodes);
+        }
+        self.count(request, [Some(at)]);
+        Ok(Placement { agent: node, executors: Vec::new() })
     }
 
     /// Whether its herd may start a run. If not, another machine would not help.
@@ -169,7 +200,7 @@ impl Load {
         let mut judged: Vec<_> = nodes
             .iter()
             .zip(&self.used)
-            .map(|(node, used)| (share.obstacle(request, node, *used), node.capacity.minus(*used), node))
+            .map(|(node, used)| (share.obstacle(&request.herd, request.needs, node, *used), node.capacity.minus(*used), node))
             .collect();
         judged.sort_by_key(|(obstacle, free, node)| (obstacle.map(Reverse), free.1, free.0, &node.name));
         let verdict = |obstacle, free, node: &Node| match obstacle {
@@ -188,13 +219,13 @@ impl Load {
 }
 
 impl Share {
-    fn check_quotas(&self, Request { herd, needs, .. }: &Request) -> Result<(), Wait> {
-        let slices = self.slices;
+    fn check_quotas(&self, request: &Request) -> Result<(), Wait> {
+        let (herd, slices) = (&request.herd, self.slices);
         if self.quotas.slices.is_some_and(|quota| slices >= quota) {
             return Err(Wait::ForRuns(format!("waits for another run of the herd `{herd}`, which may have {slices} at the same time")));
         }
         let quota = Amount(self.quotas.cpu_milli.unwrap_or(u64::MAX), self.quotas.memory_bytes.unwrap_or(u64::MAX));
-        if !self.used.plus(*needs).fits_in(quota) {
+        if !self.used.plus(request.total()).fits_in(quota) {
             return Err(Wait::ForRuns(format!("waits for another run of the herd `{herd}`, because both exceed its quota")));
         }
         Ok(())
@@ -204,22 +235,22 @@ impl Share {
         self.labels.iter().filter(|(name, value)| node.labels.get(*name) != Some(value))
     }
 
-    fn obstacle(&self, request: &Request, node: &Node, used: Amount) -> Option<Obstacle> {
+    fn obstacle(&self, herd: &str, needs: Amount, node: &Node, used: Amount) -> Option<Obstacle> {
         if node.is_drained {
             Some(Obstacle::Drained)
         } else if self.missing_labels(node).next().is_some() {
             Some(Obstacle::Labels)
-        } else if !node.herds.iter().any(|herd| *herd == request.herd || herd == "*") {
+        } else if !node.herds.iter().any(|offered| offered == herd || offered == "*") {
             Some(Obstacle::Data)
         } else if !node.taints.is_subset(&self.tolerates) {
             Some(Obstacle::Taints)
         } else if self.is_strict && !node.is_strict {
             Some(Obstacle::NotStrict)
-        } else if !request.needs.fits_in(node.capacity) {
+        } else if !needs.fits_in(node.capacity) {
             Some(Obstacle::TooSmall)
         } else if node.is_full {
             Some(Obstacle::DiskFull)
-        } else if !used.plus(request.needs).fits_in(node.capacity) {
+        } else if !used.plus(needs).fits_in(node.capacity) {
             Some(Obstacle::NoRoom)
         } else {
             None
@@ -259,15 +290,18 @@ fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> String 
 }
 
 /// What the events of a run say about a decision.
-pub(crate) fn outcome(placed: Result<&Node, Wait>) -> String {
+pub(crate) fn outcome(placed: Result<Placement<'_>, Wait>) -> String {
     match placed {
-        Ok(node) => runs_on(&node.name),
+        Ok(Placement { agent, executors }) => runs_on(&agent.name, executors.iter().map(|node| &node.name)),
         Err(Wait::ForRuns(reason) | Wait::ForMachines(reason)) => reason,
     }
 }
 
-pub(crate) fn runs_on(agent: &str) -> String {
-    format!("runs on `{agent}`")
+pub(crate) fn runs_on<'a>(agent: &str, executors: impl Iterator<Item = &'a String>) -> String {
+    match quoted(executors.collect::<BTreeSet<_>>().into_iter(), ", ") {
+        others if others.is_empty() => format!("runs on `{agent}`"),
+        others => format!("runs on `{agent}`, with executors on {others}"),
+    }
 }
 
 /// Of the waiting runs of a herd, the one with the highest rank starts first.

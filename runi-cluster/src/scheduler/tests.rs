@@ -17,6 +17,10 @@ fn run(size: u64, agent: &str) -> Run {
     Run { herd: "shop".to_owned(), agent: agent.to_owned(), limits, ..Run::default() }
 }
 
+fn runs_on(agent: &str) -> String {
+    super::runs_on(agent, [].iter())
+}
+
 fn shop() -> Herd {
     Herd { name: "shop".to_owned(), ..Herd::default() }
 }
@@ -83,4 +87,49 @@ fn a_herd_has_to_tolerate_each_taint_of_an_agent() {
     assert_eq!(decide(1, &herd, &[run(4000, "b")], &nodes), "waits until an agent has room");
     herd.isolation.tolerates.insert("spot".to_owned());
     assert_eq!(decide(1, &herd, &[], &nodes), runs_on("a"));
+}
+
+/// A run of 1000 with executors of this size on these agents.
+fn with_executors(size: u64, agent: &str, executors: &[&str]) -> Run {
+    let executor = |agent: &&str| runi_api::v1::Executor { agent: (*agent).to_owned(), limits: run(size, "").limits, step: String::new() };
+    Run { executors: executors.iter().map(executor).collect(), ..run(1000, agent) }
+}
+
+fn reachable(name: &str) -> Node {
+    Node { is_reachable: true, ..node(name, "eu") }
+}
+
+#[test]
+fn executors_go_to_different_agents_that_others_can_reach() {
+    let decide = |size, herd: &Herd, nodes: &[Node]| {
+        outcome(Load::new(nodes, [herd].into_iter(), [].iter()).place(&Request::of(&with_executors(size, "", &[""; 2])), nodes))
+    };
+    let (mut herd, nodes) = (shop(), [node("a", "eu"), reachable("b"), reachable("c")]);
+    assert_eq!(decide(500, &herd, &nodes), "runs on `a`, with executors on `b`, `c`");
+    assert_eq!(decide(4000, &herd, &nodes), "runs on `a`, with executors on `b`, `c`");
+    assert_eq!(decide(3000, &herd, &nodes[..2]), "runs on `a`, with executors on `a`, `b`");
+    // A laptop needs no address.
+    assert_eq!(decide(1500, &herd, &nodes[..1]), "runs on `a`, with executors on `a`");
+    assert!(decide(3000, &herd, &[node("a", "eu"), node("b", "eu")]).contains("start `a`, `b` with `--executors HOST:PORT`"));
+    assert!(decide(4001, &herd, &nodes).contains("more or larger agents: with its executors, it needs 9.002 cores"));
+    // An executor sees rows of the herd, so it has the same demands as the run.
+    let foreign = Node { herds: vec!["hr".to_owned()], ..reachable("d") };
+    herd.isolation.nodes.insert("zone".to_owned(), "eu".to_owned());
+    let nodes = [reachable("a"), Node { is_reachable: true, ..node("b", "us") }, Node { is_drained: true, ..reachable("c") }, foreign];
+    assert_eq!(decide(500, &herd, &nodes), "runs on `a`, with executors on `a`");
+    herd.quotas.memory_bytes = Some(1999);
+    assert!(decide(500, &herd, &nodes).contains("quota"));
+}
+
+#[test]
+fn a_run_gets_all_of_its_executors_or_nothing() {
+    let nodes = [reachable("a"), reachable("b"), reachable("c")];
+    let request = Request::of(&with_executors(3000, "", &[""; 2]));
+    let mut load = Load::new(&nodes, [].iter(), [].iter());
+    assert_eq!(outcome(load.place(&request, &nodes)), "runs on `c`, with executors on `a`, `b`");
+    let before = load.clone();
+    assert!(matches!(load.place(&request, &nodes), Err(Wait::ForRuns(reason)) if reason.contains("all of its executors")));
+    assert_eq!(load, before);
+    // The next round knows the same.
+    assert_eq!(Load::new(&nodes, [].iter(), [with_executors(3000, "c", &["a", "b"])].iter()), before);
 }

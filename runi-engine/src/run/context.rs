@@ -36,7 +36,7 @@ pub(crate) struct RunContext {
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,
     pub(crate) evaluation: Evaluation,
-    pub(crate) slices: BTreeMap<String, StepSlice>,
+    pub(crate) slices: BTreeMap<String, Vec<StepSlice>>,
     pub(crate) mask_keys: MaskKeys,
     pub(crate) raw_quarantine: bool,
     pub(crate) examples: Arc<Examples>,
@@ -62,7 +62,13 @@ impl RunContext {
 
     /// `None` if this process computes the step.
     pub(crate) fn remote(&self, step: &str) -> Option<Remote> {
-        Some(Remote { step: step.to_owned(), slice: self.slices.get(step)?.clone(), evaluation: self.evaluation.clone() })
+        self.remotes(step).into_iter().next()
+    }
+
+    /// All slices of a step.
+    pub(crate) fn remotes(&self, step: &str) -> Vec<Remote> {
+        let remote = |slice: &StepSlice| Remote { step: step.to_owned(), slice: slice.clone(), evaluation: self.evaluation.clone() };
+        self.slices.get(step).into_iter().flatten().map(remote).collect()
     }
 
     pub(crate) fn quarantine(&self) -> QuarantineBuilder {

@@ -80,25 +80,8 @@ impl FeedTable {
     pub(crate) fn new(view: &str, schema: SchemaRef, input: Arc<OnceLock<FeedInput>>, partitions: usize, rows: Option<usize>) -> Self {
         Self { view: Arc::from(view), schema, input, partitions: partitions.max(1), rows }
     }
-}
 
-#[async_trait::async_trait]
-impl TableProvider for FeedTable {
-    fn schema(&self) -> SchemaRef {
-        Arc::clone(&self.schema)
-    }
-
-    fn table_type(&self) -> TableType {
-        TableType::View
-    }
-
-    async fn scan(
-        &self,
-        _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        _filters: &[Expr],
-        _limit: Option<usize>,
-    ) -> DfResult<Arc<dyn ExecutionPlan>> {
+    pub(crate) fn operator(&self, projection: Option<&Vec<usize>>) -> DfResult<Arc<dyn ExecutionPlan>> {
         let schema = match projection {
             Some(columns) => Arc::new(self.schema.project(columns)?),
             None => Arc::clone(&self.schema),
@@ -118,6 +101,27 @@ impl TableProvider for FeedTable {
             rows: self.rows,
             properties: Arc::new(properties),
         }))
+    }
+}
+
+#[async_trait::async_trait]
+impl TableProvider for FeedTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::View
+    }
+
+    async fn scan(
+        &self,
+        _state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        _filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> DfResult<Arc<dyn ExecutionPlan>> {
+        self.operator(projection)
     }
 }
 
@@ -195,14 +199,17 @@ impl ExecutionPlan for FeedExec {
         _inputs: &[Arc<Statistics>],
         args: &datafusion::physical_plan::statistics::StatisticsArgs,
     ) -> DfResult<Arc<Statistics>> {
-        let mut statistics = Statistics::new_unknown(&self.schema);
-        if let Some(rows) = self.rows {
-            let rows = if args.partition().is_some() { rows / self.partitions } else { rows };
-            statistics.num_rows = Precision::Inexact(rows);
-            let row: usize =
-                self.schema.fields().iter().map(|field| if field.data_type().primitive_width().is_some() { 8 } else { TEXT }).sum();
-            statistics.total_byte_size = Precision::Inexact(rows.saturating_mul(row.max(8)));
-        }
-        Ok(Arc::new(statistics))
+        let rows = self.rows.map(|rows| if args.partition().is_some() { rows / self.partitions } else { rows });
+        Ok(estimate(&self.schema, rows))
     }
+}
+
+pub(crate) fn estimate(schema: &SchemaRef, rows: Option<usize>) -> Arc<Statistics> {
+    let mut statistics = Statistics::new_unknown(schema);
+    if let Some(rows) = rows {
+        statistics.num_rows = Precision::Inexact(rows);
+        let row: usize = schema.fields().iter().map(|field| if field.data_type().primitive_width().is_some() { 8 } else { TEXT }).sum();
+        statistics.total_byte_size = Precision::Inexact(rows.saturating_mul(row.max(8)));
+    }
+    Arc::new(statistics)
 }

@@ -1,6 +1,7 @@
 //! The plan of a `select`.
 
 use super::feed::FeedExec;
+use super::slices::failure_of_executor;
 use crate::error::EngineError;
 use crate::sql::{LoadedInput, QuerySession, Wrapped, leave_out};
 use arrow::array::RecordBatch;
@@ -42,6 +43,17 @@ impl QueryPlan {
         query: &QueryNode,
         views: &[(String, Arc<dyn TableProvider>)],
     ) -> Result<Self, EngineError> {
+        Self::with_operators(session, stage, query, views, |logical| session.create_operators(logical))
+    }
+
+    /// The same with other operators than those of the session.
+    pub(crate) fn with_operators(
+        session: &QuerySession,
+        stage: &str,
+        query: &QueryNode,
+        views: &[(String, Arc<dyn TableProvider>)],
+        create: impl FnOnce(&LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, DataFusionError>,
+    ) -> Result<Self, EngineError> {
         let failed = |error: DataFusionError| QuerySession::failure(stage, &error);
         let frame = session.plan(&query.sql, &query.bindings, views)?;
         let schema = Arc::clone(frame.schema().inner());
@@ -59,7 +71,7 @@ impl QueryPlan {
             Ok(TreeNodeRecursion::Continue)
         });
         walked.map_err(failed)?;
-        let plan = session.create_operators(&logical).map_err(failed)?;
+        let plan = create(&logical).map_err(failed)?;
         let mut scans = BTreeMap::new();
         count_scans(&plan, 1, &mut scans);
         reads.extend(scans);
@@ -68,6 +80,11 @@ impl QueryPlan {
 
     pub(crate) fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
+    }
+
+    /// The schema that the batches really have. The analyzer can change a type, such as that of `lag(id, 1, 0.5)`.
+    pub(crate) fn batch_schema(&self) -> SchemaRef {
+        self.plan.schema()
     }
 
     /// The number of parts of the result. Sorted rows have only one.
@@ -98,7 +115,9 @@ impl QueryPlan {
         };
         let explained = |batches: SendableRecordBatchStream| {
             let stage = stage.to_owned();
-            batches.map_err(move |error| QuerySession::failure(&stage, &error)).boxed()
+            batches
+                .map_err(move |error| failure_of_executor(&stage, &error).unwrap_or_else(|| QuerySession::failure(&stage, &error)))
+                .boxed()
         };
         Ok(start().map_err(|error| QuerySession::failure(stage, &error))?.into_iter().map(explained).collect())
     }

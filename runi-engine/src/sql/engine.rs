@@ -4,6 +4,7 @@
 //! same SQL at every use of a reusable step.
 
 use super::analysis::canonical::{canonical_expr, canonical_query, canonical_rows};
+use super::analysis::keys::keys;
 use super::check::assertion::type_assertion;
 use super::check::expr::{RowInput, type_expr};
 use super::check::query::{plan_query, type_query};
@@ -12,13 +13,17 @@ use super::execution::evaluate::{self, CompiledExpr, Evaluation};
 use super::functions::registry::Functions;
 use super::parser::nesting::with_stack;
 use super::parser::text::SqlText;
-use super::planner::View;
+use super::planner::{View, optimize};
+use super::rewrite::memberships::Memberships;
 use super::rewrite::small_groups::{leave_out, members};
 use super::types;
 use crate::error::EngineError;
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::TreeNode;
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
+use datafusion::optimizer::AnalyzerRule;
 use runi_model::ir::MinGroup;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Bindings, Canonical, ColumnRef, SqlEngine, SqlError, TypedExpr, TypedQuery, future_columns};
@@ -97,6 +102,12 @@ impl DataFusionEngine {
         self.input(&Schema { columns: columns.collect() }).ok()
     }
 
+    fn plan(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<LogicalPlan, Vec<SqlError>> {
+        let inputs = views.iter().map(|(_, schema)| self.input(schema)).collect::<Result<Vec<_>, _>>()?;
+        let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
+        with_stack(|| plan_query(self, &SqlText::new(sql, bindings)?, &views))
+    }
+
     /// The views for normal forms; `None` if the engine does not know the type of a column.
     fn nullable_views(&self, views: &[(String, Schema)]) -> Option<Vec<View>> {
         let input = |schema| self.nullable_input(schema).filter(|input| input.untyped.is_empty());
@@ -144,17 +155,20 @@ impl SqlEngine for DataFusionEngine {
         bindings: &Bindings,
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, String> {
-        let plan = || {
-            let inputs = views.iter().map(|(_, schema)| self.input(schema)).collect::<Result<Vec<_>, _>>()?;
-            let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
-            with_stack(|| plan_query(self, &SqlText::new(sql, bindings)?, &views))
-        };
         // Other errors of the `select` are reported elsewhere.
-        let Ok(plan) = plan() else { return Ok(Vec::new()) };
+        let Ok(plan) = self.plan(sql, views, bindings) else { return Ok(Vec::new()) };
         let members = with_stack(|| members(&plan, floor));
         leave_out(plan, floor, &Arc::default())
             .map(|_| members)
             .map_err(|error| error.strip_backtrace().trim_start_matches("Error during planning: ").to_owned())
+    }
+
+    fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool> {
+        let plan = self.plan(sql, views, bindings).ok()?;
+        with_stack(|| {
+            let plan = optimize(Memberships.analyze(plan, &ConfigOptions::default()).ok()?, &self.functions).ok()?;
+            plan.exists(|operator| Ok(keys(operator)?.is_some())).ok()
+        })
     }
 
     fn assertion(&self, sql: &str, sources: &[String], steps: &[String]) -> Result<(), Vec<SqlError>> {

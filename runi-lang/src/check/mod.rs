@@ -13,6 +13,7 @@
 //! location          arguments and paths of sources and sinks
 //! window            SQL for windows
 //! rows, query       row-level steps, `select` steps
+//! executors         whether executors can share a step
 //! resolve           which definition a step refers to, and its arguments
 //! inline            a reusable step as a node of a pipeline
 //! interval          scenarios that work by hour, day or month
@@ -50,6 +51,7 @@ mod computed;
 mod conformance;
 mod contract;
 mod ctx;
+mod executors;
 mod extras;
 mod feature;
 mod file_set;

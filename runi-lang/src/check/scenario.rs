@@ -176,7 +176,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let steps = || scenario.steps.iter().filter_map(|step| step.resources.as_ref());
         if let (Some(last), Some(herd)) = (steps().next_back().or(scenario.resources.as_ref()), self.herd()) {
             let own = scenario.resources.as_ref().map(|own| own.value).unwrap_or_default();
-            let slices: Vec<Resources> = steps().map(|step| step.value).chain([own]).collect();
+            let slices: Vec<Resources> = steps().flat_map(|step| step.value.slices()).chain([own]).collect();
             let cpu = Resources::divide_cpu(&slices, herd.quotas.cpu_milli);
             for (resource, parts) in [("cpu", cpu), ("memory", Resources::divide_memory(&slices, herd.quotas.memory_bytes))] {
                 if parts.is_none() {
@@ -341,6 +341,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let has_select = select(&step.body).is_some();
         if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
             self.ctx.emit(bad_min_group(self.ctx.place(floor.range), "the step has no `select` of its own"));
+        }
+        if !is_broken {
+            super::executors::check(self.ctx, step, &kind, &self.views);
         }
         if !step.releases.is_empty() {
             let mut inherited = Choices::default();

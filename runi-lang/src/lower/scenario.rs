@@ -136,6 +136,9 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             Some(first) => cx.duplicate(tag.name_range, "`@timeout`", first.range),
             None => scenario.timeout = read::timeout(cx, tag),
         },
+        "resources" if tag.args.named("executors").is_some() => {
+            cx.misplaced(tag, "only a step has executors; write `@resources(executors=…)` directly below the `select` of a step");
+        }
         "resources" => match &scenario.resources {
             Some(first) => cx.duplicate(tag.name_range, "`@resources`", first.range),
             None => scenario.resources = read::resources(cx, tag),

@@ -261,10 +261,10 @@ pub(super) fn timeout(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Dur
 }
 
 pub(super) fn resources(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Resources>> {
-    const NAMES: [&str; 3] = ["cpu", "memory", "priority"];
+    const NAMES: [&str; 4] = ["cpu", "memory", "priority", "executors"];
     cx.check_args(tag, 0, &NAMES);
     if NAMES.iter().all(|name| tag.args.named(name).is_none()) {
-        cx.missing_argument(tag, "`cpu=`, `memory=` or `priority=`", "@resources(cpu=2, memory=4GiB)");
+        cx.missing_argument(tag, "`cpu=`, `memory=`, `priority=` or `executors=`", "@resources(cpu=2, memory=4GiB)");
         return None;
     }
     let mut amount = |name: &str, what: &str, wanted: &str, parse: fn(&str) -> Option<u64>| {
@@ -277,6 +277,9 @@ pub(super) fn resources(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<R
     };
     let cpu_milli = amount("cpu", "number of cores", "write a number such as `2`, `0.5` or `500m`", parse_cpu);
     let memory = amount("memory", "amount of memory", "write a number with a unit, such as `4GiB`", parse_bytes);
+    let wanted = format!("write a whole number from 1 to {}", Resources::MAX_EXECUTORS);
+    let parse_executors = |text: &str| text.parse().ok().filter(|count| *count <= Resources::MAX_EXECUTORS as u64);
+    let executors = amount("executors", "number of executors", &wanted, parse_executors).map(|count| count as usize);
     let priority = tag.args.named("priority").map(|value| {
         let known = Priority::ALL.iter().find(|(name, _)| *name == value.value.as_str());
         if known.is_none() {
@@ -284,7 +287,7 @@ pub(super) fn resources(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<R
         }
         known.map_or_else(Priority::default, |(_, priority)| *priority)
     });
-    Some(Spanned::new(Resources { cpu_milli, memory, priority: priority.unwrap_or_default() }, tag.range()))
+    Some(Spanned::new(Resources { cpu_milli, memory, priority: priority.unwrap_or_default(), executors }, tag.range()))
 }
 
 /// `column`, or `(column, column)`.

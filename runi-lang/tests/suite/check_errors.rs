@@ -432,13 +432,36 @@ fn resources_below_a_step_belong_to_it() {
 }
 
 #[test]
+fn only_a_select_has_executors() {
+    let (rows, select) = ("  @step(name=A)\n    @do id = id + 1\n", "  @step(name=A)\n    @do select distinct id from input\n");
+    assert_problems(&format!("{select}  @resources(executors=32)"), &[]);
+    let sort = "  @step(name=A)\n    @do select * from input order by id\n";
+    assert_problems(&format!("{sort}  @resources(executors=1)"), &[]);
+    assert_problems(&format!("{sort}  @resources(executors=2)"), &["W1340"]);
+    for (lines, help) in [
+        (format!("{rows}  @resources(executors=2)"), "more cores"),
+        (format!("  @resources(executors=2)\n{select}"), "directly below"),
+        (format!("{select}  @resources(executors=0)"), "from 1 to 32"),
+        (format!("{select}  @resources(executors=33)"), "from 1 to 32"),
+    ] {
+        let report = check_lines(&lines);
+        assert!(matches!(&report.diagnostics[..], [only] if only.help.as_ref().unwrap().contains(help)), "{}", shown(&report));
+    }
+}
+
+#[test]
 fn all_slices_of_a_run_fit_into_the_quotas_together() {
-    for (own, step, fits) in
-        [("cpu=1", "cpu=3", true), ("cpu=2", "cpu=3", false), ("memory=1GiB", "cpu=4", false), ("memory=1GiB", "cpu=3.5", true)]
-    {
+    for (own, step, fits) in [
+        ("cpu=1", "cpu=3", true),
+        ("cpu=2", "cpu=3", false),
+        ("memory=1GiB", "cpu=4", false),
+        ("memory=1GiB", "cpu=3.5", true),
+        ("cpu=1", "cpu=1, executors=3", true),
+        ("cpu=1", "cpu=1, executors=4", false),
+    ] {
         let feature = format!(
             "Feature: F\n\n@herd(h)\nScenario: S\n  @source(type=csv, path=\"c.csv\") as c\n  @resources({own})\n  \
-             @step(name=A)\n    @do id = id\n    @resources({step})\n  @sink(type=json, path=\"out/z.jsonl\")\n"
+             @step(name=A)\n    @do select id from c\n    @resources({step})\n  @sink(type=json, path=\"out/z.jsonl\")\n"
         );
         let report = check(&[("herds/h.herd", "name = \"h\"\n[quotas]\ncpu = 4\n"), ("features/f.dsl", &feature), ("c.csv", "id\n1\n")]).1;
         assert_eq!(report.diagnostics.iter().all(|problem| problem.code != "E0123"), fits, "{own}, {step}: {}", shown(&report));

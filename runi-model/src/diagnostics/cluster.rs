@@ -14,6 +14,8 @@ codes! {
     UNKNOWN_ZONE = "E1312", "unknown-zone", Error;
     /// `after=inputs` on a scenario that reads nothing that another one writes.
     NO_WRITER = "E1313", "no-writer", Error;
+    /// A step has executors, but no join, group or window that they can share.
+    IDLE_EXECUTORS = "W1340", "idle-executors", Warning;
 }
 
 #[must_use]
@@ -44,4 +46,11 @@ pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
     Diagnostic::new(&NO_WRITER, place, format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"))
         .with_note("a cluster only notices what the scenarios of the same workspace publish")
         .with_help("let it look for new data regularly, such as with `@schedule(\"*/15 * * * *\")`")
+}
+
+#[must_use]
+pub fn idle_executors(place: Place, step: &str) -> Diagnostic {
+    Diagnostic::new(&IDLE_EXECUTORS, place, format!("executors cannot share the work of the step `{step}`"))
+        .with_label("one of them computes everything, and the others are idle")
+        .with_help("they share a join with `=`, a `group by` or a `partition by`; otherwise remove `executors=`, and raise `memory=`")
 }

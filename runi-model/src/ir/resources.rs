@@ -14,6 +14,9 @@ pub struct Resources {
     /// Of the runs of a herd that wait, those with the highest priority start first.
     #[serde(default, skip_serializing_if = "Priority::is_normal")]
     pub priority: Priority,
+    /// The number of slices that compute a `select` together. They can be on other machines, and the amounts are for each of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub executors: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,6 +45,14 @@ const LEAST_CPU_MILLI: u64 = 10;
 const LEAST_MEMORY: u64 = 64 << 20;
 
 impl Resources {
+    /// The run needs two threads and a connection for each executor of each operator.
+    pub const MAX_EXECUTORS: usize = 32;
+
+    /// The same for each slice of a step.
+    pub fn slices(self) -> impl Iterator<Item = Self> {
+        std::iter::repeat_n(self, self.executors.unwrap_or(1))
+    }
+
     /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota together.
     #[must_use]
     pub fn divide_cpu(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {

@@ -219,6 +219,9 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, String>;
 
+    /// Whether a `select` has a join, groups or a window whose rows executors can divide by a key. `None` if it has errors.
+    fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool>;
+
     /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)` for steps.
     ///
     /// # Errors

@@ -3,13 +3,20 @@
 //! That process is a function from rows to rows. The run still reads all sources, counts all rows and writes all outputs, so the process
 //! needs no data, no network and no secret. Each connection begins with a [`Task`](wire::Task), and the process forgets it at its end.
 //! See `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
+//!
+//! A `select` can have several such processes, its executors. See `docs/adr/0062-executors-share-rows-by-key.md`.
 
+mod exchange;
+mod keyed;
 mod query;
 mod rows;
+mod spread;
 mod wire;
 
+pub(crate) use exchange::failure_of_executor;
 pub(crate) use query::RemoteQuery;
 pub(crate) use rows::RemoteRows;
+pub(crate) use spread::spread;
 
 use crate::error::EngineError;
 use crate::sql::{Evaluation, RunClock, SizeLimits};
@@ -85,6 +92,7 @@ pub fn serve_step(connection: &Connection, directory: &Path) {
         match &task.work {
             Work::Rows(node) => rows::serve(connection, node, &inputs, Evaluation::with_sizes(clock, task.sizes)),
             Work::Query(work) => query::serve(connection, &task, work, &inputs, clock, directory),
+            Work::Part(work) => spread::serve(connection, &task, work, &inputs, clock, directory),
         }
     };
     if let Err(error) = serve() {

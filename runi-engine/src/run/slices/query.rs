@@ -16,6 +16,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use futures::StreamExt;
 use futures::executor::{block_on, block_on_stream};
+use futures::future::join_all;
 use runi_model::ir::{NodeId, QueryNode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::task::JoinSet;
 
 /// The number of batches of the result that can wait on each side.
-const DEPTH: usize = 2;
+pub(super) const DEPTH: usize = 2;
 
 #[derive(Serialize, Deserialize)]
 enum Answer {
@@ -49,7 +50,7 @@ pub(crate) struct RemoteQuery {
 }
 
 /// Closes a connection that several threads use, so that neither they nor the other end wait for it.
-struct Closing<C: Deref<Target = Connection>>(C);
+pub(super) struct Closing<C: Deref<Target = Connection>>(pub C);
 
 impl<C: Deref<Target = Connection>> Drop for Closing<C> {
     fn drop(&mut self) {
@@ -64,7 +65,7 @@ impl RemoteQuery {
         inputs.sort_unstable_by_key(|(view, rows)| (*rows, *view));
         inputs.dedup();
         let left_out = Arc::clone(&plan.left_out);
-        Self { remote, query: query.clone(), inputs, schema: plan.schema(), partitions: plan.partitions(), left_out }
+        Self { remote, query: query.clone(), inputs, schema: plan.batch_schema(), partitions: plan.partitions(), left_out }
     }
 
     pub(crate) fn left_out(&self) -> Arc<AtomicU64> {
@@ -93,7 +94,7 @@ impl RemoteQuery {
                 let _ = errors.blocking_send(Err(error));
             }
         })?;
-        spawn(move || match receive_result(&remote, &connection, &schema, &results) {
+        spawn(move || match receive_result(&remote, &connection, &schema, |batch| results.blocking_send(Ok(batch)).is_ok()) {
             Ok(groups) => left_out.store(groups, Relaxed),
             Err(error) => drop(results.blocking_send(Err(error))),
         })?;
@@ -114,7 +115,7 @@ impl RemoteQuery {
     }
 }
 
-fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
+pub(super) fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
     std::thread::Builder::new().name("slice".to_owned()).spawn(work).map(drop).map_err(EngineError::engine("cannot start a thread"))
 }
 
@@ -132,12 +133,12 @@ fn send_views(remote: &Remote, connection: &Connection, views: Vec<Batches>) -> 
     Ok(())
 }
 
-/// Returns the number of groups that `@min_group` has left out.
-fn receive_result(
+/// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows are needed.
+pub(super) fn receive_result(
     remote: &Remote,
     connection: &Connection,
     schema: &SchemaRef,
-    results: &mpsc::Sender<Result<RecordBatch, EngineError>>,
+    mut pass_on: impl FnMut(RecordBatch) -> bool,
 ) -> Result<u64, EngineError> {
     let types = |schema: &SchemaRef| schema.fields().iter().map(|field| field.data_type().clone()).collect::<Vec<_>>();
     loop {
@@ -147,7 +148,9 @@ fn receive_result(
         };
         for batch in batches {
             let batch = if types(&batch.schema()) == types(schema) { batch } else { return Err(remote.misunderstood()) };
-            results.blocking_send(Ok(batch)).map_err(|_| EngineError::Interrupted)?;
+            if !pass_on(batch) {
+                return Err(EngineError::Interrupted);
+            }
         }
     }
 }
@@ -160,12 +163,6 @@ pub(super) fn serve(
     clock: RunClock,
     directory: &Path,
 ) -> Result<(), EngineError> {
-    let limits = SessionOptions {
-        target_partitions: work.workers,
-        batch_size: work.batch_rows,
-        memory_limit: Some(task.memory_limit),
-        spill_directory: Some(directory.to_owned()),
-    };
     let mut feeds: Vec<FeedWriter> = inputs.iter().map(|input| FeedWriter::new(input.schema())).collect();
     let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
     for (feed, (input, rows)) in feeds.iter().zip(&work.inputs) {
@@ -173,17 +170,59 @@ pub(super) fn serve(
             tables.push((name.clone(), Arc::new(feed.table(name, work.workers, *rows))));
         }
     }
-    let plan = QueryPlan::new(&QuerySession::with_sizes(clock, &limits, task.sizes)?, &task.step, &work.query, &tables)?;
+    let plan = QueryPlan::new(&session(task, work.workers, work.batch_rows, clock, directory)?, &task.step, &work.query, &tables)?;
     for (feed, (input, _)) in feeds.iter_mut().zip(&work.inputs) {
         feed.reads = work.query.views.iter().filter(|(_, view)| view == input).map(|(name, _)| plan.reads(name)).sum();
     }
+    compute(
+        connection,
+        &task.step,
+        plan,
+        feeds,
+        Sizes { workers: work.workers, row_bytes: Some(work.row_bytes), batch_rows: work.batch_rows },
+        directory,
+    )
+}
+
+pub(super) fn session(
+    task: &Task,
+    workers: usize,
+    batch_rows: usize,
+    clock: RunClock,
+    directory: &Path,
+) -> Result<QuerySession, EngineError> {
+    let limits = SessionOptions {
+        target_partitions: workers,
+        batch_size: batch_rows,
+        memory_limit: Some(task.memory_limit),
+        spill_directory: Some(directory.to_owned()),
+    };
+    QuerySession::with_sizes(clock, &limits, task.sizes)
+}
+
+pub(super) struct Sizes {
+    pub workers: usize,
+    /// `None` if the run does not know it.
+    pub row_bytes: Option<usize>,
+    pub batch_rows: usize,
+}
+
+/// Receives the rows of `feeds` in their order, and sends the result.
+pub(super) fn compute(
+    connection: &Connection,
+    step: &str,
+    plan: QueryPlan,
+    mut feeds: Vec<FeedWriter>,
+    Sizes { workers, row_bytes, batch_rows }: Sizes,
+    directory: &Path,
+) -> Result<(), EngineError> {
     let streamed = feeds.pop_if(|feed| feed.reads == 1);
     for feed in &feeds {
         feed.spool(directory)?;
         receive_view(connection, feed)?;
     }
-    streamed.iter().for_each(|feed| feed.stream(work.workers));
-    let (left_out, is_closed, runtime) = (Arc::clone(&plan.left_out), Notify::new(), start_workers(work.workers)?);
+    streamed.iter().for_each(|feed| feed.stream(workers));
+    let (left_out, is_closed, runtime) = (Arc::clone(&plan.left_out), Notify::new(), start_workers(workers)?);
     std::thread::scope(|scope| {
         let _closing = Closing(connection);
         let listen = || {
@@ -195,9 +234,16 @@ pub(super) fn serve(
             is_closed.notify_one();
         };
         std::thread::Builder::new().spawn_scoped(scope, listen).map_err(EngineError::engine("cannot start a thread"))?;
+        let answer = async {
+            let row_bytes = match row_bytes {
+                Some(known) => known,
+                None => join_all(feeds.iter().chain(&streamed).map(FeedWriter::row_bytes)).await.into_iter().max().unwrap_or(0),
+            };
+            send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await
+        };
         let result = runtime.block_on(async {
             tokio::select! {
-                result = async { send_result(connection, plan.execute(&task.step, work.row_bytes, work.batch_rows)?).await } => result,
+                result = answer => result,
                 () = is_closed.notified() => Err(EngineError::Interrupted),
             }
         });

@@ -28,6 +28,7 @@ pub(super) struct Task {
 pub(super) enum Work {
     Rows(RowsNode),
     Query(QueryWork),
+    Part(PartWork),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,11 +41,27 @@ pub(super) struct QueryWork {
     pub batch_rows: usize,
 }
 
-/// An error of a step, which keeps its code.
+/// One operator of a `select`, for some of its keys. The task has a batch without rows for each view of the query.
 #[derive(Serialize, Deserialize)]
+pub(super) struct PartWork {
+    pub query: QueryNode,
+    /// The digest of the plan that the run has made.
+    pub plan: String,
+    /// The number of the operator among those that have keys.
+    pub operator: usize,
+    /// Its inputs in the order in which the run sends them, each with the estimated number of its rows.
+    pub inputs: Vec<(usize, Option<usize>)>,
+    pub workers: usize,
+    pub batch_rows: usize,
+}
+
+/// An error of a step, which keeps its code.
+#[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
+#[error("a step has failed")]
 pub(super) enum Failure {
     Query(String),
     OutOfMemory(String),
+    Lost(String),
     Other(String),
 }
 
@@ -53,6 +70,7 @@ impl Failure {
         match error {
             EngineError::Query { message, .. } => Self::Query(message),
             EngineError::OutOfMemory { details, .. } => Self::OutOfMemory(details),
+            EngineError::SliceLost { source, .. } => Self::Lost(source.to_string()),
             other => Self::Other(other.to_string()),
         }
     }
@@ -62,6 +80,7 @@ impl Failure {
         match self {
             Self::Query(message) => EngineError::Query { stage, message },
             Self::OutOfMemory(details) => EngineError::OutOfMemory { stage, details },
+            Self::Lost(cause) => EngineError::SliceLost { stage, source: io::Error::other(cause) },
             Self::Other(message) => EngineError::Engine { context: format!("step `{stage}` failed"), message },
         }
     }

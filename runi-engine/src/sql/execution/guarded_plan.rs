@@ -21,10 +21,13 @@ pub(crate) struct GuardingPlanner;
 #[async_trait]
 impl QueryPlanner for GuardingPlanner {
     async fn create_physical_plan(&self, plan: &LogicalPlan, session: &dyn Session) -> Result<Arc<dyn ExecutionPlan>> {
-        // The optimizer and the guards change which columns can be null, also for the plans above.
-        let plan = recompute_schemas(rewrite_expressions(plan.clone(), guard_conditions)?)?;
-        DefaultPhysicalPlanner::default().create_physical_plan(&plan, session).await
+        DefaultPhysicalPlanner::default().create_physical_plan(&guarded(plan.clone())?, session).await
     }
+}
+
+pub(super) fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
+    // The optimizer and the guards change which columns can be null, also for the plans above.
+    recompute_schemas(rewrite_expressions(plan, guard_conditions)?)
 }
 
 /// Evaluates the parts of a condition that can fail only in rows where the others are true.

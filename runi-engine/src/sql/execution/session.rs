@@ -1,7 +1,7 @@
 //! Runs `select`s: each run has one session, with its clock and its limits.
 
 use super::evaluate::{RunClock, evaluation_message};
-use super::guarded_plan::GuardingPlanner;
+use super::guarded_plan::{GuardingPlanner, guarded};
 use super::joins::physical_rules;
 use super::pool::RunPool;
 use super::spills::SealedSpills;
@@ -31,7 +31,9 @@ use datafusion::execution::{SessionStateBuilder, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
+use futures::executor::block_on;
 use runi_model::sql::Bindings;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -121,8 +123,23 @@ impl QuerySession {
 
     /// Optimizes a plan and creates its operators.
     pub(crate) fn create_operators(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let create = AssertUnwindSafe(|| futures::executor::block_on(self.state.create_physical_plan(plan)));
-        with_stack(|| catch_unwind(create)).unwrap_or_else(|_| internal_err!("the planner panicked"))
+        planning(|| block_on(self.state.create_physical_plan(plan)))
+    }
+
+    /// The same, but `change` can put nodes of its own into the optimized plan, and returns what creates their operators. The plan that it gets
+    /// is the same in each session.
+    pub(crate) fn create_changed_operators(
+        &self,
+        plan: &LogicalPlan,
+        change: impl FnOnce(LogicalPlan) -> Result<(LogicalPlan, Arc<dyn ExtensionPlanner + Send + Sync>), DataFusionError>,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let mut state = self.state.clone();
+        // Otherwise, the names that the optimizer invents would depend on earlier plans.
+        state.execution_props_mut().alias_generator = Arc::default();
+        planning(|| {
+            let (plan, planner) = change(guarded(state.optimize(plan)?)?)?;
+            block_on(DefaultPhysicalPlanner::with_extension_planners(vec![planner]).create_physical_plan(&plan, &state))
+        })
     }
 
     /// Plans a `select` that reads the given tables. The query runs when the returned frame is executed with `execute_stream` or
@@ -151,6 +168,10 @@ impl QuerySession {
             _ => EngineError::Query { stage, message: evaluation_message(error) },
         }
     }
+}
+
+fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, DataFusionError> {
+    with_stack(|| catch_unwind(AssertUnwindSafe(plan))).unwrap_or_else(|_| internal_err!("the planner panicked"))
 }
 
 /// Casts the columns that have another Arrow layout than all batches of the engine. Some functions return such columns.

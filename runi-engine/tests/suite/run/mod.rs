@@ -3,6 +3,8 @@
 mod alerts;
 mod batches;
 mod bounds;
+#[cfg(unix)]
+mod executors;
 mod faults;
 #[cfg(unix)]
 mod graphs;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 
 /// Each connection gets a thread with `serve`.
-fn in_slices(fixture: &Fixture, pipeline: &Pipeline, serve: impl Fn(Connection) + Send + Sync + 'static) -> RunOptions {
+pub(super) fn in_slices(fixture: &Fixture, pipeline: &Pipeline, serve: impl Fn(Connection) + Send + Sync + 'static) -> RunOptions {
     let serve = Arc::new(serve);
     let connect = move || {
         let ((own, other), serve) = (Connection::pair()?, Arc::clone(&serve));
@@ -19,10 +19,10 @@ fn in_slices(fixture: &Fixture, pipeline: &Pipeline, serve: impl Fn(Connection) 
     };
     let slice = StepSlice { connect: Arc::new(connect), memory_limit: 1 << 30 };
     let steps = pipeline.nodes.iter().filter(|node| !matches!(node.kind, NodeKind::Source(_)));
-    RunOptions { slices: steps.map(|node| (node.name.clone(), slice.clone())).collect(), ..RunOptions::new(fixture.root()) }
+    RunOptions { slices: steps.map(|node| (node.name.clone(), vec![slice.clone()])).collect(), ..RunOptions::new(fixture.root()) }
 }
 
-fn serve(connection: Connection) {
+pub(super) fn serve(connection: Connection) {
     serve_step(&connection, &std::env::temp_dir());
 }
 
@@ -91,6 +91,14 @@ fn small_groups_are_counted_and_the_time_is_that_of_the_run() {
 }
 
 #[test]
+fn a_slice_returns_the_types_that_the_analyzer_has_chosen() {
+    let fixture =
+        scenario("  @step(name=Before)\n    @do select lag(id, 1, 0.5) over (order by id) as before from rows order by id limit 1\n");
+    fixture.run_both_ways(1);
+    assert_eq!(fixture.lines("out.jsonl"), [r#"{"before":0.5}"#]);
+}
+
+#[test]
 fn errors_of_a_slice_keep_their_codes() {
     for (step, memory, code) in [
         ("@do select id / part as share from rows", 1 << 30, "E0806"),
@@ -100,7 +108,7 @@ fn errors_of_a_slice_keep_their_codes() {
         let fixture = scenario(&format!("  @step(name=Step)\n    {step}"));
         let pipeline = &fixture.pipelines()[0];
         let mut options = in_slices(&fixture, pipeline, serve);
-        options.slices.values_mut().for_each(|slice| slice.memory_limit = memory);
+        options.slices.values_mut().flatten().for_each(|slice| slice.memory_limit = memory);
         let error = run(pipeline, &RunOptions { workers: Some(2), ..options }).error.unwrap();
         assert!(error.code() == code && error.to_string().contains("`Step`"), "{step}: {error}");
         assert!(!fixture.root().join("out.jsonl").exists());
@@ -166,7 +174,7 @@ fn values_may_be_as_large_as_in_the_run() {
         let fixture = scenario(&format!("  @step(name=Step)\n    @do {step}"));
         let pipeline = &fixture.pipelines()[0];
         let mut options = in_slices(&fixture, pipeline, serve);
-        options.slices.values_mut().for_each(|slice| slice.memory_limit = 32 << 20);
+        options.slices.values_mut().flatten().for_each(|slice| slice.memory_limit = 32 << 20);
         assert_eq!(stage(&run(pipeline, &options).record, "Step").passed, 30_000, "{step}");
     }
 }
