@@ -1,6 +1,7 @@
 """Measures what telemetry costs: `python benches/telemetry.py --runi target/release/runi`.
 
-Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. Its run is short, so the share is high.
+Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. The difference does not depend on the
+number of rows, so it also says from which duration on it is less than 2 % of a run.
 """
 
 import argparse
@@ -57,6 +58,7 @@ def main():
         without = statistics.median(plain[at] for plain, _ in rounds)
         more = statistics.median(told[at] - plain[at] for plain, told in rounds)
         print(f"{name}: {without:.3f} s without telemetry, {more * 1000:+.1f} ms with it ({more / without:+.1%})")
+        print(f"  this is less than 2 % from {max(more, 0) * 50:.2f} s on")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ use crate::executors::Remote;
 use crate::limits::Groups;
 use crate::places::spills;
 use crate::run::{name, socket_path, spawn};
-use crate::slice::{Mount, SPILLS, Slice};
+use crate::slice::{SPILLS, Slice};
 use crate::usage;
 use runi_api::v1::{Peer, Resources, Run, SliceUsage};
 use runi_telemetry::Cause;

@@ -65,7 +65,7 @@ pub(super) fn demand(cluster: &Cluster, nodes: &[Node], queue: &[Run]) -> Result
     let mut demand = Demand { needs: Vec::new(), chosen: BTreeSet::new() };
     for request in requests {
         match load.place(&request, nodes) {
-            Ok(node) => demand.chosen.extend([node.name.clone()]),
+            Ok(placed) => demand.chosen.extend(placed.executors.into_iter().chain([placed.agent]).map(|node| node.name.clone())),
             Err(_) if load.is_within_quotas(&request) => demand.needs.push(Need { herd: herds.get(&request.herd).cloned(), request }),
             Err(_) => {}
         }

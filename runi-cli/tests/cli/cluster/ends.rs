@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 
 const SINK: &str = "@sink(type=csv, path=\"out/rows.csv\")";
 
-/// Waits for the end of the run, and checks that it has failed for this reason.
-fn fails_with(cluster: &Cluster, root: &Path, cause: &str) {
+/// Waits for the end of the run, and checks that it has failed for this reason. `kind` is the word for it in metrics.
+fn fails_with(cluster: &Cluster, root: &Path, kind: &str, cause: &str) {
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert!(run["state"] == "FAILED" && run["reason"].as_str().unwrap().contains(cause), "{cause}: {run}");
+    assert_eq!(run["usage"][0]["cause"], kind);
 }
 
 #[test]
@@ -22,24 +23,24 @@ fn a_signal_or_a_timeout_is_named() {
     cluster.text(root, &["apply"]);
     let [_, inner] = cluster.slice("one");
     assert!(signal(inner, "KILL"));
-    fails_with(&cluster, root, "the signal SIGKILL has killed it");
+    fails_with(&cluster, root, "signal", "the signal SIGKILL has killed it");
 
     cluster.text(root, &["trigger"]);
     let [outer, _] = cluster.slice("one");
     // Once it prints, the inner process ends with the outer one.
     cluster.wait_for(root, &["logs", "copy-rows"], |log| !log.is_empty());
     assert!(signal(outer, "USR1"));
-    fails_with(&cluster, root, "the signal SIGUSR1 has killed it");
+    fails_with(&cluster, root, "signal", "the signal SIGUSR1 has killed it");
 
     cluster.text(root, &["trigger"]);
     let [_, inner] = cluster.slice("one");
     // The first process of a namespace does not get this signal until it has a handler.
     eventually("the end of the slice", || (!signal(inner, "TERM")).then_some(()));
-    fails_with(&cluster, root, "has asked it to stop (SIGTERM");
+    fails_with(&cluster, root, "signal", "has asked it to stop (SIGTERM");
 
     space.replace("features/copy.dsl", SINK, &format!("@timeout(100ms)\n  {SINK}"));
     cluster.text(root, &["apply"]);
-    fails_with(&cluster, root, "took longer than `@timeout(100ms)`");
+    fails_with(&cluster, root, "timeout", "took longer than `@timeout(100ms)`");
 }
 
 /// The file with the limit for the threads of a slice, in either version of control groups.
@@ -65,5 +66,5 @@ fn the_limit_for_threads_is_named() {
     cluster.wait_for(root, &["logs", "copy-rows"], |log| log.contains("Retry"));
     // No scenario can ask for thousands of threads, so the limit has to come down.
     std::fs::write(limit, "2").unwrap();
-    fails_with(&cluster, root, "it needs more threads than the 2 that it may use");
+    fails_with(&cluster, root, "threads", "it needs more threads than the 2 that it may use");
 }

@@ -27,6 +27,8 @@ fn the_result_is_that_of_a_run_on_a_laptop() {
     assert!(run["limits"]["cpuMilli"] == 1500 && run["limits"]["memory"] == (2048_u64 + 300) << 20, "{run}");
     let record: serde_json::Value = serde_json::from_str(run["record"].as_str().unwrap()).unwrap();
     assert!(record["stages"][1]["name"] == "Divide" && record["stages"][1]["quarantined"] == 1, "{record}");
+    let slices = run["usage"][0]["slices"].as_array().unwrap();
+    assert_eq!(slices.iter().map(|slice| slice["step"].as_str()).collect::<Vec<_>>(), [None, Some("Divide"), Some("Sum")]);
     // The agent reports the end when nothing is left.
     assert_eq!(children_of(cluster.process("one")), [0; 0]);
     let files = std::fs::read_dir(cluster.state("one").join("agent")).unwrap().flatten();
@@ -48,6 +50,7 @@ fn a_step_without_enough_memory_is_named() {
     cluster.text(root, &["apply"]);
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert_eq!(run["reason"], "its step `Long` has failed: it needs more memory than the 8 MB that it may use");
+    assert!(run["usage"][0]["cause"] == "memory" && run["usage"][0]["slices"][1]["peakMemory"].as_u64() > Some(4 << 20), "{run}");
     assert!(!space.exists("out/rows.csv"));
 }
 
