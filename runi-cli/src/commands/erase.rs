@@ -7,14 +7,14 @@ use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_engine::erase::{EraseError, PlaceKind, PlaceReport, Report, Request, erase};
+use runi_engine::erase::{EraseError, Found, PlaceKind, PlaceReport, Report, Request, erase};
 use runi_engine::run::RunOptions;
 use runi_engine::sink::sweep;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
 use std::fmt::Write;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Args)]
 #[command(
@@ -24,6 +24,9 @@ pub(crate) struct EraseArgs {
     /// CONTRACT.FIELD=VALUE, or CONTRACT.FIELD to read the value from stdin
     #[arg(value_name = "SUBJECT")]
     pub subject: String,
+    // The parser would quote further arguments in its error, and they may be the value.
+    #[arg(hide = true, allow_negative_numbers = true)]
+    pub surplus: Vec<String>,
     /// Remove the rows for good, instead of only saying what would be done
     #[arg(long)]
     pub yes: bool,
@@ -64,6 +67,9 @@ pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<E
     } else if report.places.iter().any(|place| place.kind != PlaceKind::Source && place.found.own() > 0) {
         shell.status(Tone::Note, "Next", "add `--yes` to remove these rows for good");
     }
+    if report.places.iter().all(|place| place.found == Found::default()) {
+        shell.status(Tone::Warn, "Not found", "no place has this value; unless the person was erased before, check how it is spelled");
+    }
     if report.is_complete() {
         return Ok(Exit::Ok);
     }
@@ -102,14 +108,15 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Request, CommandError> {
     let Some((contract, field)) = name.split_once('.').filter(|_| !name.contains('@')) else {
         return Err(CommandError::usage("the subject does not start with a contract and a field").hint(example));
     };
-    let mut line = String::new();
-    if value.is_none() {
-        if std::io::stdin().is_terminal() {
-            shell.message(&format!("Enter the value of `{name}`:"));
-        }
-        std::io::stdin().read_line(&mut line).map_err(CommandError::io("read", "stdin"))?;
+    if !args.surplus.is_empty() {
+        return Err(CommandError::usage("the subject has to be one argument").hint(example).hint("put a value with spaces into quotes"));
     }
-    let value = value.unwrap_or(line.trim_end_matches(['\r', '\n']));
+    let text = value.map_or_else(|| read_value(shell), |value| Ok(value.to_owned()))?;
+    // Some editors start a file with a byte order mark.
+    let value = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if value.contains(['\r', '\n', '\0']) {
+        return Err(CommandError::usage("the value is not one line of UTF-8").hint("erase one person at a time"));
+    }
     if value.trim().is_empty() {
         return Err(CommandError::usage("the subject has no value").hint(example));
     }
@@ -124,12 +131,25 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Request, CommandError> {
     })
 }
 
+/// Reads a file to its end, so that a second person in it is not passed over.
+fn read_value(shell: &Shell) -> Result<String, CommandError> {
+    let (mut stdin, mut text) = (std::io::stdin(), String::new());
+    let read = if stdin.is_terminal() {
+        shell.message("Enter the value:");
+        stdin.read_line(&mut text)
+    } else {
+        stdin.read_to_string(&mut text)
+    };
+    read.map_err(CommandError::io("read", "stdin"))?;
+    Ok(text)
+}
+
 fn explain(error: EraseError) -> CommandError {
     match error {
         EraseError::Unknown { what, name, known } => {
             let hint = nearest(&name, &known)
                 .map_or_else(|| format!("use one of {}", quoted_list(&known)), |best| format!("did you mean `{best}`?"));
-            CommandError::usage(format!("{what} `{name}`")).hint(hint)
+            CommandError::usage(what).hint(hint)
         }
         EraseError::WrongType(ty) => CommandError::usage(format!("the value does not have the type of its field, {ty}")),
         EraseError::SeveralPeople(why) => CommandError::problems(format!("{why}, so they may be several people; nothing was erased"))

@@ -250,6 +250,9 @@ fn a_missing_key_is_reported_and_no_message_has_the_value() {
         assert!(place(&done, path)["problems"][0].as_str().unwrap().starts_with("E0808"));
     }
     assert_eq!(place(&done, "out/customers")["removed"], 1);
+    for arguments in [["Customer.email", "4711@x.org"], ["Customer.id", "-4711"], ["Customer.id:4711=1", "--yes"]] {
+        assert!(!space.runi(&["erase", arguments[0], arguments[1]]).exits(2).stderr.contains("4711"), "{arguments:?}");
+    }
     for subject in ["ann@example.com", "Customer.id=ann@example.com", "Customer.mail=ann@example.com", "Customer.email"] {
         assert!(
             !space.runi(&["erase", subject]).exits(2).stderr.replace("Customer.email=ann@example.com`", "").contains("ann@"),
@@ -267,9 +270,77 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
     let email = first.split(',').nth(2).unwrap();
     space.write("data/orders.csv", orders.lines().filter(|line| !line.contains(email)).collect::<Vec<_>>().join("\n"));
     let sizes = space.table("out/sizes.csv").len();
-    space.write("subject", format!("{email}\n"));
-    let subject = std::fs::File::open(space.path("subject")).unwrap();
-    let done = space.command(&["erase", "Order.email", "--yes"]).stdin(subject).output().unwrap();
-    CommandResult::new(done, &[]).exits(0).stdout_has(&["Order.order_id"]);
+    let erase = |text: String| {
+        space.write("subject", text);
+        let subject = std::fs::File::open(space.path("subject")).unwrap();
+        CommandResult::new(space.command(&["erase", "Order.email", "--yes"]).stdin(subject).output().unwrap(), &[])
+    };
+    erase(format!("{email}\nzed@example.com\n")).exits(2).stderr_has(&["one person at a time"]);
+    erase(format!("\u{feff}{email}\r\n")).exits(0).stdout_has(&["Order.order_id"]);
     assert!(space.table("out/sizes.csv").len() < sizes);
+}
+
+#[test]
+fn a_key_that_somebody_else_has_too_removes_nothing() {
+    let space = shop("");
+    // Order 1 was Ann's.
+    space.write("in/orders-2026-01-01.csv", "order_id,customer_id,amount\n1,8,10\n");
+    space.runi(&["run", "orders", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]).exits(0);
+    space.runi(&["run", "lines"]).exits(0);
+    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    for path in ["out/orders", "out/lines.parquet"] {
+        assert_eq!(column(&space, path, "order_id"), ["1"], "{path}");
+        assert_eq!(place(&done, path)["found"]["shared_rows"], 1, "{path}");
+    }
+}
+
+#[test]
+fn a_key_beside_no_address_may_be_that_of_a_stranger() {
+    let space = shop("");
+    space.write("in/customers.csv", "id,email,age,invited_by\n9,,1,\n9,ann@example.com,1,\n7,ann@example.com,1,\n");
+    let before = space.contents("out");
+    space.runi(&["erase", ANN, "--yes"]).exits(1).stderr_has(&["or none", "nothing was erased"]);
+    assert_eq!(space.contents("out"), before);
+    space.runi(&["erase", ANN, "--yes", "--one-person"]).exits(1);
+    assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
+}
+
+#[test]
+fn a_joined_row_with_a_key_of_somebody_else_stays() {
+    let space = shop("");
+    space.write("contracts/pair.contract", "Contract: Pair\n  number  int64\n  email   string  @pii(email) @access(support)\n");
+    let scenario = |key: &str| {
+        format!(
+            "\nScenario: By {key}\n  @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  \
+             @source(type=delta, path=\"out/orders\", contract=Order) as orders\n  @step(name=Chosen)\n    \
+             @do  select o.{key} as number, c.email from orders o join customers c on c.id = 7\n  \
+             @sink(type=csv, path=\"out/{key}.csv\", contract=Pair)\n"
+        )
+    };
+    space.write("features/pairs.dsl", format!("Feature: Pairs\n{}{}", scenario("customer_id"), scenario("order_id")));
+    run(&space);
+    let done = space.runi(&["erase", ANN, "--yes", "--format", "json"]).exits(1);
+    for (path, left) in [("out/customer_id.csv", "8"), ("out/order_id.csv", "7")] {
+        assert_eq!(column(&space, path, "number"), [left]);
+        assert_eq!(place(&done, path)["found"]["shared_rows"], 1);
+    }
+}
+
+#[test]
+fn a_hash_of_another_spelling_is_reported() {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write("contracts/shop.contract", CONTRACTS);
+    space.write(
+        "features/shop.dsl",
+        "Feature: Shop\n\nScenario: Hash\n  @source(type=csv, path=\"in/customers.csv\", contract=Readable) as customers\n  \
+         @step(name=Trim)\n    @do  email = trim(email)\n  @sink(type=csv, path=\"out/hashed.csv\", contract=Hashed)\n",
+    );
+    space.write("in/customers.csv", "id,email\n7,Ann@example.com\n");
+    space.runi(&["run"]).exits(0);
+    space.write("in/customers.csv", "id,email\n");
+    let erase = |subject: &str| space.runi(&["erase", subject, "--yes"]);
+    erase("Readable.email=ann@example.com").exits(1).stdout_has(&["exactly as the source had it"]).stderr_has(&["no place has this value"]);
+    erase("Readable.email=Ann@example.com").exits(0);
+    assert_eq!(space.text("out/hashed.csv"), "email\n");
 }

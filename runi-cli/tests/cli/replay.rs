@@ -154,3 +154,43 @@ fn overwritten_sinks_and_aggregates_are_refused() {
     let space = shop(&NEW_FILES.replace("email = lower(email)", "select id, email, sum(amount) as amount from orders group by id, email"));
     space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["`Lower` is a `select`"]);
 }
+
+#[test]
+fn a_hidden_value_in_a_path_has_to_be_written_into_the_record() {
+    let space = shop(&NEW_FILES.replace("in/*.csv", "parts/*/*.csv"));
+    space.write("parts/email=ann@x.org/a.csv", "id,amount\n1,1\n2,300\n");
+    space.runi(&["run"]).exits(0);
+    space.replace("contracts/order.contract", "max=100", "max=1000");
+    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["has `***` in `email`"]);
+    let record = serde_json::json!({ "id": waiting(&space)[0]["id"], "record": { "id": 2, "email": "ann@x.org", "amount": 300 } });
+    space.write("one.jsonl", record.to_string());
+    space.runi(&["replay", "load", "--from", "one.jsonl"]).exits(0);
+    assert_eq!(orders(&space), ["1 ann@x.org 1", "2 ann@x.org 300"]);
+}
+
+#[test]
+fn a_record_whose_file_was_read_again_is_refused() {
+    let space = shop(NEW_FILES);
+    space.write("in/2026-01-01.csv", "id,email,amount\n1,,300\n");
+    space.write("in/2026-01-02.csv", "id,email,amount\n2,,300\n");
+    space.runi(&["run"]).exits(0);
+    space.replace("in/2026-01-02.csv", "300", "30");
+    space.runi(&["run"]).exits(0);
+    space.replace("contracts/order.contract", "max=100", "max=1000");
+    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["has read `in/2026-01-02.csv` again"]);
+    assert_eq!(orders(&space), ["1  300", "2  30"]);
+}
+
+#[test]
+fn a_deleted_row_does_not_come_back() {
+    let space = shop(&NEW_FILES.replace("contract=Order, mode=append", "contract=Order, mode=merge, delete=\"amount = 0\""));
+    space.write("in/2026-01-01.csv", "id,email,amount\n1,,1\n2,,300\n");
+    space.replace("contracts/order.contract", "@key(id)", "@key(id, duplicates=keep_last, order=amount)");
+    space.replace("contracts/order.contract", "@range", "@required @range");
+    space.runi(&["run"]).exits(0);
+    space.write("in/2026-01-02.csv", "id,email,amount\n2,,0\n");
+    space.runi(&["run"]).exits(0);
+    space.replace("contracts/order.contract", "max=100", "max=1000");
+    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["could bring back a deleted one"]);
+    assert_eq!(orders(&space), ["1  1"]);
+}

@@ -20,6 +20,8 @@ pub(super) struct Flow {
     pub(super) is_computed: bool,
     /// Whether the case of a text, or the spaces around it, may have changed.
     pub(super) is_cleaned: bool,
+    /// Whether a step has brought a text into lower or upper case.
+    pub(super) has_one_case: bool,
     pub(super) is_aggregated: bool,
     /// Whether the other cells of a row may come from another row.
     pub(super) is_joined: bool,
@@ -34,6 +36,7 @@ impl Flow {
         self.origins.extend(other.origins.iter().cloned());
         self.is_computed |= other.is_computed;
         self.is_cleaned |= other.is_cleaned;
+        self.has_one_case |= other.has_one_case;
         self.is_aggregated |= other.is_aggregated;
         self.is_joined |= other.is_joined;
         self.is_self_joined |= other.is_self_joined;
@@ -48,7 +51,10 @@ impl Flow {
             how.masks.has(MaskSet::PARTIAL) && !words(sql).iter().any(|word| word.ends_with("replace") || word == "translate");
         match how.influence {
             Influence::Identity => {}
-            Influence::Transformation if only_cleans => self.is_cleaned = true,
+            Influence::Transformation if only_cleans => {
+                self.is_cleaned = true;
+                self.has_one_case |= words(sql).iter().any(|word| word == "lower" || word == "upper");
+            }
             influence => {
                 self.is_computed = true;
                 self.is_aggregated |= influence == Influence::Aggregation;

@@ -55,7 +55,8 @@ pub struct Request {
 /// Why an erasure has changed nothing, or has stopped.
 #[derive(Debug)]
 pub enum EraseError {
-    /// The request does not fit the workspace. `known` has the names that were possible.
+    /// The request does not fit the workspace. `what` is a sentence without `name`, which may have the value. `known` has the
+    /// names that were possible.
     Unknown {
         what: String,
         name: String,
@@ -85,7 +86,8 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
     let text = canonical_text(&field.ty, &request.value).ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
     let roles = Roles::new(datasets, contract, field, request);
     let known = HashSet::from([Known { identifier: SUBJECT, keyed: Vec::new(), text }]);
-    let mut erasure = Erasure { pipelines, request, options, person: Person { identifiers: &roles.identifiers, known } };
+    let person = Person { identifiers: &roles.identifiers, known, doubtful: HashSet::new() };
+    let mut erasure = Erasure { pipelines, request, options, person };
     let mut places = places(&roles, &options.project);
     let searches = erasure.search(&places)?;
     if !request.is_one_person {
@@ -130,18 +132,18 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
 
 /// The field that names the person. A reference stands for its target.
 fn subject<'a>(contracts: &BTreeMap<&str, &'a Contract>, request: &Request) -> Result<(&'a Contract, &'a Field), EraseError> {
-    let find = |name: &String| {
+    let find = |name: &String, by: &str| {
         let known = contracts.keys().map(|name| (*name).to_owned()).collect();
         contracts.get(name.as_str()).copied().ok_or(EraseError::Unknown {
-            what: "no source or sink has the contract".to_owned(),
+            what: format!("{by} names a contract that no source or sink has"),
             name: name.clone(),
             known,
         })
     };
-    request.with.iter().try_for_each(|name| find(name).map(drop))?;
-    let contract = find(&request.contract)?;
+    request.with.iter().try_for_each(|name| find(name, "`--with`").map(drop))?;
+    let contract = find(&request.contract, "the subject")?;
     let field = contract.field(&request.field).ok_or_else(|| EraseError::Unknown {
-        what: format!("`{}` has no field", contract.name),
+        what: format!("the subject names a field that `{}` does not have", contract.name),
         name: request.field.clone(),
         known: contract.fields.iter().map(|field| field.name.clone()).collect(),
     })?;
@@ -164,7 +166,7 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
         Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
         Some("outputs that no scenario writes any more, and free text that only mentions the person".to_owned()),
-        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`".to_owned()),
+        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`, or of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),
     ];
     all.into_iter().flatten().collect()
@@ -180,8 +182,19 @@ struct Erasure<'a> {
 }
 
 impl Erasure<'_> {
-    /// Searches each place again whenever more values of its columns are known.
+    /// Only when all keys are known can a row be somebody else's. Its keys are then in doubt, and so are those that they have led to.
     fn search(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
+        loop {
+            let (searches, before) = (self.follow_keys(places)?, self.person.doubtful.len());
+            self.person.doubtful.extend(searches.iter().flatten().flat_map(|(_, seen)| seen.doubted.iter().cloned()));
+            if self.person.doubtful.len() == before {
+                return Ok(searches);
+            }
+        }
+    }
+
+    /// Searches each place again whenever more values of its columns are known.
+    fn follow_keys(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
         let mut searches: Vec<(Option<usize>, Search)> = places.iter().map(|_| (None, Ok(Default::default()))).collect();
         let mut is_done = false;
         while !std::mem::replace(&mut is_done, true) {
@@ -224,7 +237,7 @@ impl Erasure<'_> {
         }
         let stranger = places.iter().zip(searches).find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
         stranger.map_or(Ok(()), |(place, _)| {
-            let why = format!("a row of `{}` has a key of the person, but another `{}`", place.report.path, subject.name);
+            let why = format!("a row of `{}` has a key of the person, but another `{}` or none", place.report.path, subject.name);
             Err(EraseError::SeveralPeople(why))
         })
     }
@@ -269,6 +282,17 @@ impl Erasure<'_> {
             let key = self.person.identifiers.get(column.role.identifier).map_or("", |identifier| &identifier.name);
             problems
                 .push(format!("no row tells the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
+        }
+        let has_key = place.columns().any(|column| {
+            let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();
+            is_key && self.person.values(column.role.identifier).any(|known| column.form.keyed.starts_with(&known.keyed))
+        });
+        let is_open = place.report.kind == PlaceKind::Output && found.own() + found.shared_rows == 0 && !has_key;
+        if let Some(column) = place.columns().find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT) {
+            problems.push(format!(
+                "`{}` has no hash of this spelling, but may have one of another; erase again with the address exactly as the source had it",
+                column.name
+            ));
         }
         if matches!(place.location.format, Format::Postgres { .. }) && place.report.kind != PlaceKind::Source && found.rows > 0 {
             place.report.notes.push("the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log".to_owned());

@@ -11,7 +11,7 @@ use crate::sql::types::to_arrow;
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use runi_model::ir::SinkColumn;
 use runi_model::types::DataType;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// A value of an identifier, after these masks.
@@ -25,6 +25,8 @@ pub(super) struct Known {
 pub(super) struct Person<'a> {
     pub(super) identifiers: &'a [Identifier],
     pub(super) known: HashSet<Known>,
+    /// The known keys that are also in rows of somebody else, such as the number of an order that has changed hands.
+    pub(super) doubtful: HashSet<Known>,
 }
 
 impl Person<'_> {
@@ -32,22 +34,26 @@ impl Person<'_> {
         self.known.iter().filter(move |known| known.identifier == identifier)
     }
 
-    /// The texts that the person has in a column, once it is decrypted.
+    /// The texts that the person has in a column, once it is decrypted. Each has the known values that it stands for.
     ///
     /// # Errors
     /// When the key of a mask is missing.
-    pub(super) fn texts_in(&self, column: &SearchedColumn, options: &RunOptions) -> Result<HashSet<String>, EngineError> {
-        let mut texts = HashSet::new();
+    pub(super) fn texts_in(&self, column: &SearchedColumn, options: &RunOptions) -> Result<HashMap<String, Vec<Known>>, EngineError> {
+        let mut texts: HashMap<String, Vec<Known>> = HashMap::new();
         let masks: HashSet<&Vec<Keyed>> = self.values(column.role.identifier).map(|known| &known.keyed).collect();
         for done in masks {
             let Some(rest) = column.form.keyed.strip_prefix(done.as_slice()) else { continue };
-            let values = self.values(column.role.identifier).filter(|known| known.keyed == *done).map(|known| known.text.as_str());
-            let mut values: Vec<String> =
-                if column.is_loose && done.is_empty() { values.flat_map(spellings).collect() } else { values.map(str::to_owned).collect() };
+            let is_loose = column.is_loose && done.is_empty();
+            let spelled = |text: &str| if is_loose { spellings(text).collect() } else { vec![text.to_owned()] };
+            let known = self.values(column.role.identifier).filter(|known| known.keyed == *done);
+            let (origins, mut values): (Vec<&Known>, Vec<String>) =
+                known.flat_map(|known| spelled(&known.text).into_iter().map(move |text| (known, text))).unzip();
             for keyed in rest {
                 values = hashed(&values, keyed, options)?;
             }
-            texts.extend(values);
+            for (text, known) in values.into_iter().zip(origins) {
+                texts.entry(text).or_default().push(known.clone());
+            }
         }
         Ok(texts)
     }
@@ -66,7 +72,7 @@ fn hashed(texts: &[String], keyed: &Keyed, options: &RunOptions) -> Result<Vec<S
     let batch = RecordBatch::try_from_iter([(&name, values)]).map_err(EngineError::engine("cannot mask a value"))?;
     let plan = MaskPlan::compile("", &[SinkColumn { name, ty: DataType::String, nullable: true, mask, category }], &batch.schema(), &keys)?;
     let masked = plan.apply(&batch)?;
-    (0..texts.len()).filter_map(|row| canonical::text(masked.column(0), row).transpose()).collect()
+    (0..texts.len()).map(|row| canonical::text(masked.column(0), row).map(Option::unwrap_or_default)).collect()
 }
 
 /// The text by which values of a type are compared, such as `7` for `007`. `None` if it is not such a value.

@@ -19,6 +19,8 @@ pub(super) struct SearchedColumn {
     pub(super) is_loose: bool,
     /// Whether its value belongs to the same row of a source as those of the other columns.
     pub(super) is_reliable: bool,
+    /// Whether it has hashes of addresses as they were spelled, so that the request finds only those that it spells alike.
+    pub(super) needs_spelling: bool,
 }
 
 /// The columns of some rows.
@@ -27,6 +29,8 @@ pub(super) struct Layout {
     pub(super) columns: Vec<SearchedColumn>,
     /// The contracts of other people whose data is in the same rows.
     pub(super) others: BTreeSet<String>,
+    /// [`Roles::joined`], if a column comes from a join.
+    pub(super) joined: Option<String>,
 }
 
 /// The layouts of a quarantine by scenario and stage. Other places have one, with empty names.
@@ -128,8 +132,13 @@ fn layout<'n>(
         let (Some(role), Some(form)) = (role(&ids, &column), column.form) else { continue };
         let is_email = roles.identifiers.get(role.identifier).is_some_and(|identifier| identifier.is_email);
         let is_loose = is_email || column.flow.is_cleaned || !roles.untidy.is_disjoint(&ids);
-        layout.others.extend(roles.self_joined.clone().filter(|_| column.flow.is_self_joined));
-        layout.columns.push(SearchedColumn { name: name.clone(), role, form, is_loose, is_reliable: !column.flow.is_joined });
+        layout.others.extend(roles.joined.clone().filter(|_| column.flow.is_self_joined));
+        let is_reliable = !column.flow.is_joined;
+        if !is_reliable {
+            layout.joined.clone_from(&roles.joined);
+        }
+        let needs_spelling = is_email && !form.keyed.is_empty() && !column.flow.has_one_case;
+        layout.columns.push(SearchedColumn { name: name.clone(), role, form, is_loose, is_reliable, needs_spelling });
     }
     layout
 }

@@ -41,22 +41,16 @@ pub(super) struct Roles<'a> {
     pub(super) untidy: BTreeSet<ColumnId>,
     /// The columns with data of other people, by the contract of these.
     pub(super) of_others: BTreeMap<String, BTreeSet<ColumnId>>,
-    /// The contract of the subject, unless the request says that its rows are all the person's own, also when they are joined with each other.
-    pub(super) self_joined: Option<String>,
+    /// The contract of the subject, unless the request says that its rows are all the person's own, whatever they are joined with.
+    pub(super) joined: Option<String>,
 }
 
 impl<'a> Roles<'a> {
     pub(super) fn new(datasets: Datasets<'a>, contract: &'a Contract, field: &Field, request: &Request) -> Self {
         let contracts = datasets.contracts();
-        let self_joined = Some(request.contract.clone()).filter(|name| !request.with.contains(name));
-        let mut roles = Self {
-            datasets,
-            identifiers: Vec::new(),
-            roles: BTreeMap::new(),
-            untidy: BTreeSet::new(),
-            of_others: BTreeMap::new(),
-            self_joined,
-        };
+        let joined = Some(request.contract.clone()).filter(|name| !request.with.contains(name));
+        let mut roles =
+            Self { datasets, identifiers: Vec::new(), roles: BTreeMap::new(), untidy: BTreeSet::new(), of_others: BTreeMap::new(), joined };
         roles.add_identifier(contract, field, 0);
         let mut mentions = Vec::new();
         let mut owners = BTreeSet::from([contract.name.as_str()]);

@@ -13,7 +13,7 @@ use crate::source::plain::json_records;
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
 use runi_model::types::DataType;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -35,11 +35,13 @@ pub struct Sieve {
 pub(super) struct Seen {
     /// Further values in the person's rows.
     pub(super) learned: HashSet<Known>,
+    /// Known keys that are in rows which may be of somebody else.
+    pub(super) doubted: HashSet<Known>,
     /// The contracts of rows that only mention the person.
     pub(super) mentioned_by: BTreeSet<String>,
     /// The contracts that the person's rows are joined with.
     pub(super) others: BTreeSet<String>,
-    /// Whether a row has a key of the person, but another value in the field of the subject.
+    /// Whether a row has a key of the person, but another value, or none, in the field of the subject.
     pub(super) has_stranger: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
@@ -68,7 +70,8 @@ struct Test {
     column: SearchedColumn,
     ty: DataType,
     depth: usize,
-    texts: HashSet<String>,
+    texts: HashMap<String, Vec<Known>>,
+    doubtful: HashSet<Known>,
     key: Option<EncryptionKey>,
 }
 
@@ -81,7 +84,8 @@ impl Sieve {
             let (ty, depth) = identifier.map_or((DataType::String, 0), |identifier| (identifier.ty.clone(), identifier.depth));
             let key = column.form.encrypted.as_ref().map(|encrypted| existing_key(&encrypted.key, &options.secrets, &options.root));
             let key = key.transpose()?.map(|secret| EncryptionKey::new(&secret));
-            Ok(Test { column: column.clone(), ty, depth, texts: person.texts_in(column, options)?, key })
+            let (texts, doubtful) = (person.texts_in(column, options)?, person.doubtful.clone());
+            Ok(Test { column: column.clone(), ty, depth, texts, doubtful, key })
         };
         let mut layouts = BTreeMap::new();
         for (name, layout) in &place.layouts {
@@ -102,7 +106,7 @@ impl Sieve {
         if self.is_quarantine { OF_QUARANTINES.contains(&name) } else { tests.any(|test| test.column.name == name) }
     }
 
-    /// A column can also have its values as text, and a missing one counts as null.
+    /// A column can also have its values as text, and a missing one tells nothing.
     ///
     /// # Errors
     /// After a signal, and when a value has no text.
@@ -115,7 +119,11 @@ impl Sieve {
             let cell = |name: &str| batch.column_by_name(name).map_or(Ok(None), |column| canonical::text(column, row));
             verdicts.push(match self.layouts.values().next().filter(|_| !self.is_quarantine) {
                 Some(tests) => {
-                    tests.judge(tests.tests.iter().map(|test| cell(&test.column.name)).collect::<Result<_, _>>()?, &mut self.seen)
+                    let cells: Vec<_> = tests.tests.iter().map(|test| cell(&test.column.name)).collect::<Result<_, _>>()?;
+                    let is_subject = |test: &Test| test.is_own() && test.column.role.identifier == SUBJECT;
+                    let is_null = |test: &Test, cell: &Option<String>| cell.is_none() && batch.column_by_name(&test.column.name).is_some();
+                    let lacks_subject = tests.tests.iter().zip(&cells).any(|(test, cell)| is_subject(test) && is_null(test, cell));
+                    tests.judge(cells, lacks_subject, &mut self.seen)
                 }
                 None => {
                     let [scenario, stage, source, record] = OF_QUARANTINES.map(cell);
@@ -135,7 +143,7 @@ impl Sieve {
                 let text = cells.iter().find(|(name, _)| *name == test.column.name)?.1.clone().filter(|text| text != HIDDEN)?;
                 if test.key.is_none() && test.column.form.keyed.is_empty() { canonical_text(&test.ty, &text) } else { Some(text) }
             };
-            tests.judge(tests.tests.iter().map(cell).collect(), &mut self.seen)
+            tests.judge(tests.tests.iter().map(cell).collect(), false, &mut self.seen)
         });
         // In an invalid record, the address may be in any cell.
         let has_address = || cells.iter().filter_map(|(_, text)| text.as_deref()).any(|text| self.has_address(text));
@@ -153,8 +161,21 @@ impl Sieve {
     }
 }
 
+impl Test {
+    fn is_own(&self) -> bool {
+        self.column.role.mentioned_by.is_none()
+    }
+
+    /// The known values that a cell stands for.
+    fn find(&self, text: &str) -> &[Known] {
+        let loosely = || if self.column.is_loose { self.texts.get(&text.trim().to_lowercase()) } else { None };
+        self.texts.get(text).or_else(loosely).map_or(&[], Vec::as_slice)
+    }
+}
+
 impl Tests {
-    fn judge(&self, cells: Vec<Option<String>>, seen: &mut Seen) -> Verdict {
+    /// `lacks_subject` is whether the row has null in the field of the subject.
+    fn judge(&self, cells: Vec<Option<String>>, lacks_subject: bool, seen: &mut Seen) -> Verdict {
         let mut present = Vec::new();
         for (test, cell) in self.tests.iter().zip(cells) {
             let Some(mut text) = cell else { continue };
@@ -165,10 +186,10 @@ impl Tests {
                 };
                 text = plain;
             }
-            let is_found = test.texts.contains(&text) || test.column.is_loose && test.texts.contains(&text.trim().to_lowercase());
+            let is_found = !test.find(&text).is_empty();
             present.push((test, text, is_found));
         }
-        let own = || present.iter().filter(|(test, ..)| test.column.role.mentioned_by.is_none());
+        let own = || present.iter().filter(|(test, ..)| test.is_own());
         let found = || own().filter(|(.., is_found)| *is_found).map(|(test, ..)| *test);
         let Some(depth) = found().map(|test| test.depth).min() else {
             let mut mentions = present.iter().filter(|(.., is_found)| *is_found).peekable();
@@ -176,12 +197,26 @@ impl Tests {
             seen.mentioned_by.extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
             return verdict;
         };
+        // The number of an order does not outweigh its customer: the order can change hands, and the number can be used again.
+        let is_doubted = |(test, text, is_found): &(&Test, String, bool)| {
+            test.depth < depth && !is_found || test.depth == depth && test.find(text).iter().any(|known| test.doubtful.contains(known))
+        };
+        if depth > 1 && own().any(is_doubted) {
+            let keys = own().filter(|(test, ..)| test.column.is_reliable).flat_map(|(test, text, _)| test.find(text));
+            seen.doubted.extend(keys.cloned());
+            return Verdict::Shared;
+        }
         let differs = |identifier: usize| own().any(|(test, _, is_found)| !is_found && test.column.role.identifier == identifier);
         if !self.layout.others.is_empty() || found().any(|test| differs(test.column.role.identifier)) {
             seen.others.extend(self.layout.others.iter().cloned());
             return Verdict::Shared;
         }
-        seen.has_stranger |= depth == 1 && differs(SUBJECT) && own().all(|(test, ..)| test.column.is_reliable);
+        // A join can put the person beside a row of somebody else.
+        if let Some(contract) = self.layout.joined.as_ref().filter(|_| own().any(|(.., is_found)| !is_found)) {
+            seen.others.insert(contract.clone());
+            return Verdict::Shared;
+        }
+        seen.has_stranger |= depth == 1 && (lacks_subject || differs(SUBJECT)) && own().all(|(test, ..)| test.column.is_reliable);
         // An order of the person does not make its other references theirs.
         for (test, text, _) in own().filter(|(test, text, _)| test.column.is_reliable && test.depth >= depth && !text.trim().is_empty()) {
             seen.learned.insert(Known {

@@ -32,16 +32,16 @@ pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
     record
 }
 
-/// Reads records of a file again, by their numbers. `None` if it does not have this digest any more.
+/// Reads records of a file again, by their numbers. `None` unless it is the only file with its path, and still has its digest.
 pub(super) fn originals(
     source: &Location,
     contract: &Contract,
     records: &[&Waiting],
-    digest: Option<&String>,
+    digests: &[&String],
     options: &RunOptions,
 ) -> Result<Option<HashMap<u64, JsonRecord>>, EngineError> {
     // A table does not keep the order of its rows.
-    let (Some(first), Some(digest), false) = (records.first(), digest, source.format.is_table()) else { return Ok(None) };
+    let (Some(first), [digest], false) = (records.first(), digests, source.format.is_table()) else { return Ok(None) };
     let (location, wanted) =
         (Location { path: first.file.clone(), ..source.clone() }, records.iter().map(|record| record.row).collect::<BTreeSet<_>>());
     let mut found = HashMap::new();
@@ -53,7 +53,7 @@ pub(super) fn originals(
         }
         Ok(())
     })?;
-    Ok(matches!(files.as_slice(), [file] if file.digest == *digest).then_some(found))
+    Ok(matches!(files.as_slice(), [file] if file.digest == **digest).then_some(found))
 }
 
 /// A CSV file with a header.

@@ -176,19 +176,26 @@ impl<'a> Replay<'a> {
         let mut read = HashMap::new();
         for ((run_id, file), records) in by_file {
             let run = self.log.iter().find(|run| run.run_id == *run_id);
-            let digest = run.zip(records.first()).and_then(|(run, record)| waiting::input_digest(run, record));
-            read.insert((run_id.clone(), file.clone()), originals(location, contract, &records, digest, self.options)?.unwrap_or_default());
+            let digests = run.zip(records.first()).map(|(run, record)| waiting::input_digests(run, record)).unwrap_or_default();
+            read.insert(
+                (run_id.clone(), file.clone()),
+                originals(location, contract, &records, &digests, self.options)?.unwrap_or_default(),
+            );
         }
         let complete = |(record, mut cells): Attempt<'r>| {
             let original = read.get(&(record.run_id.clone(), record.file.clone())).and_then(|file| file.get(&record.row));
             for field in hidden(&cells) {
-                let Some(original) = original else {
-                    let why =
-                        format!("has `{HIDDEN}` in `{field}`, and `{}` is not as it was; write the value into its `record`", record.file);
+                // A sensitive value in the path stays hidden. Another directory could have a file with the same content.
+                let text = original.map(|original| cell(original, contract, field).cloned().flatten());
+                let Some(text) = text.filter(|text| text.as_deref() != Some(HIDDEN)) else {
+                    let why = format!(
+                        "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it was; write the value into its `record`",
+                        record.file
+                    );
                     refused.push(Refused { id: record.id.clone(), why });
                     return None;
                 };
-                cells.insert(0, (field.clone(), cell(original, contract, field).cloned().flatten()));
+                cells.insert(0, (field.clone(), text));
             }
             Some((record, cells))
         };

@@ -1,6 +1,6 @@
 //! When a replay gives the same rows as a source without the mistake would have given.
 
-use super::waiting::{Waiting, has_published};
+use super::waiting::{Waiting, has_published, input_digests};
 use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
 use runi_model::record::RunRecord;
 
@@ -27,6 +27,10 @@ pub(super) fn source_refusal(pipeline: &Pipeline, id: NodeId, source: &SourceNod
         match &sink.mode {
             WriteMode::Append if source.only_new => None,
             WriteMode::Append => Some(format!("a later run can read the same records again, so `{}` would get them twice", sink.name)),
+            // The table does not remember what was deleted, be it by a later run, by that of the record or by a replay.
+            WriteMode::Replace { delete: Some(_), .. } | WriteMode::History { delete: Some(_), .. } => {
+                Some(format!("`{}` has `delete=`, so a replayed row could bring back a deleted one", sink.name))
+            }
             WriteMode::History { .. } => None,
             WriteMode::Replace { by, .. } if sink.location.format.is_table() && keys.any(|key| key.columns == *by) => None,
             WriteMode::Replace { .. } => Some(format!("the replayed rows would replace the other rows of `{}`", sink.name)),
@@ -41,11 +45,17 @@ pub(super) fn record_refusal(pipeline: &Pipeline, source: NodeId, record: &Waiti
     if !is_mended && record.rules.iter().any(|rule| rule.starts_with("key:") || rule.starts_with("unique:")) {
         return Some("has the key of another record; change it if it is to be added".to_owned());
     }
-    if sinks.iter().any(|sink| sink.mode == WriteMode::Append) && !has_missed_all(pipeline, &sinks, &record.stage) {
+    let appends = sinks.iter().any(|sink| sink.mode == WriteMode::Append);
+    if appends && !has_missed_all(pipeline, &sinks, &record.stage) {
         return Some(format!("was quarantined at `{}`, so other sinks may have it already; add it to the table by hand", record.stage));
     }
-    let is_old =
-        log.iter().any(|run| run.run_id > record.run_id && run.replayed.is_empty() && has_published(run) && run.rows_written() > 0);
+    let later = || log.iter().filter(|run| run.run_id > record.run_id && run.replayed.is_empty() && has_published(run));
+    let then = log.iter().find(|run| run.run_id == record.run_id).map(|run| input_digests(run, record)).unwrap_or_default();
+    // To merge a record of an unchanged file once more does no harm.
+    if later().flat_map(|run| input_digests(run, record)).any(|digest| appends || !then.contains(&digest)) {
+        return Some(format!("may be in the outputs already, because a later run has read `{}` again; mend it there if not", record.file));
+    }
+    let is_old = later().any(|run| run.rows_written() > 0);
     let unordered = sinks.iter().find(|sink| matches!(sink.mode, WriteMode::Replace { order: None, .. })).filter(|_| is_old)?;
     Some(format!(
         "could replace a newer row of `{}`; add `duplicates=keep_last, order=COLUMN` to the `@key` of its contract",

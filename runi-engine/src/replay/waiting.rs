@@ -71,7 +71,7 @@ pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptio
             }
             None => {
                 // Several runs can read the same file, but its record is still one.
-                let content = run.and_then(|run| input_digest(run, &entry)).unwrap_or(&entry.run_id);
+                let content = run.and_then(|run| input_digests(run, &entry).first().copied()).unwrap_or(&entry.run_id);
                 let during = run.and_then(|run| run.interval.as_deref()).unwrap_or_default();
                 let id = blake3::hash(format!("{}\0{}\0{content}\0{during}\0{}", entry.source, entry.file, entry.row).as_bytes());
                 entry.id = id.to_hex().chars().take(16).collect();
@@ -87,9 +87,9 @@ pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptio
     Ok(all)
 }
 
-/// The digest that the file of a record had in a run.
-pub(super) fn input_digest<'a>(run: &'a RunRecord, record: &Waiting) -> Option<&'a String> {
-    run.inputs.iter().find(|input| input.name == record.source && input.path == record.file).map(|input| &input.digest)
+/// The digest that the file of a record had in a run. There can be several, because the log hides sensitive parts of paths.
+pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &Waiting) -> Vec<&'a String> {
+    run.inputs.iter().filter(|input| input.name == record.source && input.path == record.file).map(|input| &input.digest).collect()
 }
 
 /// All rows that the scenario has quarantined, without their IDs.
