@@ -11,6 +11,8 @@ import importlib.util
 import json
 import os
 import pkgutil
+import random
+import re
 import shutil
 import socket
 import ssl
@@ -31,6 +33,8 @@ MONITORING = REPOSITORY / "packaging/monitoring"
 SCENARIO = "validate-and-enrich-trades"
 TRACE, SPAN = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 PATIENCE = 120
+# Linux takes the ports of outgoing connections from 32768 on, so none of them gets one of these.
+PORTS = iter(random.sample(range(10000, 32768), 1000))
 FLUENT = """
 const server = new (require("@fluent-org/logger").FluentServer)({ listenOptions: { host: "127.0.0.1", port: Number(process.argv[1]) } });
 server.on("entry", (tag, time, record) => console.log(JSON.stringify({ tag, time: time.epoch, ...record })));
@@ -50,9 +54,12 @@ def eventually(what, find):
 
 
 def free_address():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    """No address is returned twice."""
+    for port in PORTS:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return f"127.0.0.1:{port}"
+    sys.exit("no port is free")
 
 
 def get(url):
@@ -71,22 +78,21 @@ class Servers(contextlib.ExitStack):
         super().__init__()
         self.directory = directory
 
-    def start(self, address, *command, **options):
-        """Waits until it listens, and returns the file with its output."""
-        host, port = address.split(":")
+    def start(self, command_at, **options):
+        """Waits until `command_at(address)` listens. Returns the address, and the file with its output."""
+        address = free_address()
+        command, (host, port) = command_at(address), address.split(":")
         log = self.directory / f"{port}.log"
         process = subprocess.Popen(command, stdout=self.enter_context(log.open("w")), stderr=subprocess.STDOUT, **options)
         self.callback(process.wait)
         self.callback(process.kill)
-
-        def listens():
-            if process.poll() is not None:
-                sys.exit(f"{command[0]} has ended:\n{log.read_text()}")
-            socket.create_connection((host, port)).close()
-            return True
-
-        eventually(command[0], listens)
-        return log
+        eventually(command[0], lambda: process.poll() is not None or socket.create_connection((host, port)).close() is None)
+        if process.poll() is None:
+            return address, log
+        # Another program was faster.
+        if "already in use" in log.read_text():
+            return self.start(command_at, **options)
+        sys.exit(f"{command[0]} has ended:\n{log.read_text()}")
 
 
 def lint(metrics):
@@ -147,16 +153,18 @@ def check_focus(path, total):
 
 
 def test(options, directory, servers):
-    otlp, fluent, gateway, member, prometheus = (free_address() for _ in range(5))
     signals = ["--debug-log", "traces", "--debug-log", "logs", "--debug-log-verbosity", "detailed"]
-    endpoints = ["--otlp-http-endpoint", otlp, "--otlp-grpc-endpoint", free_address()]
-    collected = servers.start(otlp, package("rotel") / "rotel-agent", "start", *endpoints, "--exporter", "blackhole", *signals)
-    forwarded = servers.start(fluent, "node", "-e", FLUENT, fluent.split(":")[1], cwd=options.node_modules)
-    servers.start(gateway, "prometheus-pushgateway", f"--web.listen-address={gateway}", "--persistence.file=")
+    rotel = [package("rotel") / "rotel-agent", "start", "--exporter", "blackhole", *signals]
+    otlp, collected = servers.start(lambda at: [*rotel, "--otlp-http-endpoint", at, "--otlp-grpc-endpoint", free_address()])
+    fluent, forwarded = servers.start(lambda at: ["node", "-e", FLUENT, at.split(":")[1]], cwd=options.node_modules)
+    gateway, _ = servers.start(lambda at: ["prometheus-pushgateway", f"--web.listen-address={at}", "--persistence.file="])
     workspace, lineage = directory / "trades", directory / "lineage.jsonl"
     shutil.copytree(REPOSITORY / "fixtures/trades", workspace, ignore=shutil.ignore_patterns(".runi", "out"))
     with (workspace / "herds/finance.herd").open("a") as herd:
         herd.write('\n[budget]\nwarn = 0.01\n\n[roles.monitoring]\nmembers = ["@prometheus"]\nonly = ["read:metrics"]\n')
+    # Only a schedule can be late. This one is due once in four years.
+    feature, source = workspace / "features/trades.dsl", "contract=Instrument) as instruments\n"
+    feature.write_text(feature.read_text().replace(source, source + '  @schedule("0 0 29 2 *")\n'))
     for arguments in (["init", "-q"], ["add", "-A"], ["commit", "-q", "--no-gpg-sign", "-m", "first"]):
         subprocess.run(["git", "-c", "user.name=A", "-c", "user.email=a@example.com", *arguments], cwd=workspace, check=True)
     environment = os.environ | {
@@ -200,7 +208,8 @@ def test(options, directory, servers):
     assert len(pushed) == 2, pushed
     print("Rotel, Fluent's server and the Pushgateway have got the runs of `runi run`")
 
-    log = servers.start(member, options.runi, "up", "--listen", member, "--state", directory / "state", cwd=workspace, env=environment)
+    up = [options.runi, "up", "--state", directory / "state"]
+    member, log = servers.start(lambda at: [*up, "--listen", at], cwd=workspace, env=environment)
     eventually("the cluster", lambda: "Ready" in log.read_text())
     runi("cost", "set-prices", "--currency", "EUR", "--cpu", "3600", "--memory", "0.005", "--written", "2", "--from", "2020-01-01")
     runi("apply", "--wait")
@@ -222,13 +231,16 @@ def test(options, directory, servers):
     shipped = settings / "prometheus.yml"
     shipped.write_text(shipped.read_text().replace("127.0.0.1:7411", member).replace("15s", "2s") + "global: { evaluation_interval: 2s }\n")
     storage = f"--storage.tsdb.path={settings / 'data'}"
-    servers.start(prometheus, "prometheus", f"--config.file={shipped}", storage, f"--web.listen-address={prometheus}")
+    prometheus, _ = servers.start(lambda at: ["prometheus", f"--config.file={shipped}", storage, f"--web.listen-address={at}"])
     queries = check_dashboard(prometheus)
     firing = lambda: {alert["labels"]["alertname"] for alert in json.loads(get(f"http://{prometheus}/api/v1/alerts"))["data"]["alerts"]}
     eventually("the alerts", lambda: firing() >= {"RuniRunFailed", "RuniBudgetWarning"})
     request = urllib.request.Request(f"https://{member}/metrics", headers={"Authorization": f"Bearer {account['token']}"})
     with urllib.request.urlopen(request, context=ssl.create_default_context(cadata=account["authority"])) as answer:
-        lint(answer.read().decode())
+        metrics = answer.read().decode()
+    lint(metrics)
+    unknown = [name for name in re.findall(r"\bruni_\w+", (MONITORING / "alerts.yml").read_text()) if f"# TYPE {name} " not in metrics]
+    assert not unknown, unknown
     print(f"Prometheus reads the cluster, fires its alerts, and answers the {queries} queries of the dashboard")
 
     period = ["cost", "--from", "2020-01-01"]

@@ -9,9 +9,9 @@ tests:
       - { series: 'runi_last_run_failed{instance="b", scenario="s"}', values: 0x20 1x20 }
       - { series: 'runi_last_run_failed_checks{instance="a", kind="freshness"}', values: 0x20 1x20 }
       - { series: 'runi_last_run_failed_checks{instance="a", kind="assert"}', values: 1x41 }
-      - { series: 'runi_stage_input_rows_total{instance="a", stage="t"}', values: 0+100x41 }
-      - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="quarantined"}', values: 0+5x20 150+50x20 }
-      - { series: 'runi_stage_rows_total{instance="a", stage="t", outcome="passed"}', values: 0+95x20 1950+50x20 }
+      - { series: 'runi_last_run_quarantined_ratio{instance="a", stage="good"}', values: 0.05x41 }
+      # The first run of a stage counts too.
+      - { series: 'runi_last_run_quarantined_ratio{instance="a", stage="new"}', values: _x21 0.5x20 }
       - { series: 'runi_schedule_late_seconds{instance="a", scenario="s"}', values: 0x20 60+60x20 }
       - { series: 'runi_longest_wait_seconds{instance="a", herd="h"}', values: 2400+60x41 }
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }

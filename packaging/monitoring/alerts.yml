@@ -21,12 +21,10 @@ groups:
           summary: "{{ $labels.scenario }} has read data that is older than its contract allows."
           description: "Ask the owner of the source whether it still gets new rows."
       - alert: RuniManyRowsQuarantined
-        expr: >-
-          max without (instance) (increase(runi_stage_rows_total{outcome="quarantined"}[1h]))
-          / ignoring (outcome) max without (instance) (increase(runi_stage_input_rows_total[1h])) > 0.1
+        expr: max without (instance) (runi_last_run_quarantined_ratio) > 0.1
         labels: { severity: warning }
         annotations:
-          summary: "The stage {{ $labels.stage }} of {{ $labels.scenario }} quarantines more than 10% of its rows."
+          summary: "The stage {{ $labels.stage }} of {{ $labels.scenario }} has quarantined more than 10% of its rows in the last run."
           description: "Each row in the quarantine has its reasons."
       - alert: RuniRunsWait
         expr: max without (instance) (runi_longest_wait_seconds) > 3600

@@ -10,7 +10,8 @@ use runi_model::name::slug;
 use runi_model::record::RunRecord;
 use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{Attempt, Cause, Delivery, OwnPlace, Places, Run, Scenario, Settings, Slice, Telemetry, Totals, TraceParent, Work};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -62,10 +63,20 @@ pub(crate) struct Exports<'a> {
     places: Places,
     parent: Option<TraceParent>,
     metrics_file: Option<PathBuf>,
-    /// Those that have changed. `None` if nobody wants metrics.
-    totals: Option<BTreeMap<Scenario, Totals>>,
-    /// The run that has started, and the CPU time of this process then.
-    running: Option<(Run, &'a Pipeline, Option<u64>)>,
+    wants_metrics: bool,
+    /// The names of all scenarios of the workspace. Others have no series.
+    declared: BTreeSet<String>,
+    /// Whether the totals were stored. `None` until they change.
+    stored: Option<io::Result<()>>,
+    open: Option<OpenRun<'a>>,
+}
+
+/// A run whose end is not told yet. Only the next event says whether another attempt follows.
+struct OpenRun<'a> {
+    run: Run,
+    pipeline: &'a Pipeline,
+    /// When its latest attempt has started, and the CPU time of this process then. `None` while it waits for another one.
+    attempt: Option<(SystemTime, Option<u64>)>,
 }
 
 impl<'a> Exports<'a> {
@@ -79,28 +90,55 @@ impl<'a> Exports<'a> {
             places: Places { root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()), own },
             parent: settings.parent,
             metrics_file: settings.metrics_file.clone(),
-            totals: settings.wants_metrics().then(BTreeMap::new),
-            running: None,
+            wants_metrics: settings.wants_metrics(),
+            declared: workspace.scenarios().map(|(_, facts)| facts.slug.clone()).collect(),
+            stored: None,
+            open: None,
             telemetry: Telemetry::new(settings),
         }
     }
 
     pub(crate) fn started(&mut self, pipeline: &Pipeline, progress: &Progress) {
-        self.begin(&pipeline.slug, progress.run_id().unwrap_or_default());
+        match &mut self.open {
+            Some(OpenRun { attempt: attempt @ None, .. }) => *attempt = Some((SystemTime::now(), own_cpu())),
+            _ => self.begin(&pipeline.slug, progress.run_id().unwrap_or_default()),
+        }
     }
 
     pub(crate) fn finished(&mut self, record: &RunRecord) {
-        self.end(Some(record));
+        self.end_attempt(Some(record));
+    }
+
+    /// The run that has just finished will start again, so it has not failed.
+    pub(crate) fn waits(&mut self) {
+        let Some(open) = self.open.take() else { return };
+        self.count(&open.run, |totals| open.run.attempts.last().into_iter().for_each(|last| totals.add_attempt(last, &open.run.work)));
+        self.telemetry.repeated(&open.run, SystemTime::now());
+        self.open = Some(OpenRun { attempt: None, ..open });
+    }
+
+    /// Tells the end of the last run. One that still waits for another attempt was interrupted.
+    pub(crate) fn end(&mut self) {
+        let Some(OpenRun { run, attempt, .. }) = self.open.take() else { return };
+        let last = attempt.and(run.attempts.last());
+        let (cause, now) = (last.map_or(Cause::Cancelled, |last| last.cause), SystemTime::now());
+        self.count(&run, |totals| {
+            last.into_iter().for_each(|last| totals.add_attempt(last, &run.work));
+            totals.add_run(cause, now);
+        });
+        self.telemetry.ended(&run, cause, now);
     }
 
     /// Tells of a run that fails before it starts, because a file or a secret is missing.
     pub(crate) fn not_started(&mut self, pipeline: &Pipeline) {
         self.begin(&pipeline.slug, Uuid::now_v7());
-        self.end(None);
+        self.end_attempt(None);
+        self.end();
     }
 
     fn begin(&mut self, name: &str, id: Uuid) {
-        let is_wanted = self.telemetry.has_receivers() || self.totals.is_some();
+        self.end();
+        let is_wanted = self.telemetry.has_receivers() || self.wants_metrics;
         let Some(pipeline) = self.pipelines.iter().find(|pipeline| is_wanted && pipeline.slug == name) else { return };
         let scenario = Scenario {
             herd: pipeline.herd.clone().unwrap_or_else(|| slug(&self.workspace)),
@@ -111,59 +149,73 @@ impl<'a> Exports<'a> {
         let (created, work) = (SystemTime::now(), Work::of(pipeline, &self.places, None));
         let run = Run { id, scenario, created, parent: self.parent, decisions: Vec::new(), attempts: Vec::new(), work };
         self.telemetry.started(&run, created);
-        self.running = Some((run, pipeline, own_cpu()));
+        self.open = Some(OpenRun { run, pipeline, attempt: Some((created, own_cpu())) });
     }
 
-    fn end(&mut self, record: Option<&RunRecord>) {
-        let Some((mut run, pipeline, cpu_before)) = self.running.take() else { return };
+    fn end_attempt(&mut self, record: Option<&RunRecord>) {
+        let Some(OpenRun { run, pipeline, attempt: Some((started, cpu_before)) }) = &mut self.open else { return };
         let (cause, now) = (record.map_or(Cause::Error, Cause::of), SystemTime::now());
         // With `--jobs`, a run has begun before it was its turn.
         let duration = Duration::from_millis(record.map_or(0, |record| record.duration_ms));
-        run.created = run.created.min(now.checked_sub(duration).unwrap_or(now));
-        let slice = own_cpu().zip(cpu_before).map(|(after, before)| Slice {
+        let started = now.checked_sub(duration).unwrap_or(now).min(*started);
+        run.created = run.created.min(started);
+        let slice = own_cpu().zip(*cpu_before).map(|(after, before)| Slice {
             cpu_ms: after.saturating_sub(before),
             peak_memory: own_peak_memory().unwrap_or_default(),
             ..Slice::default()
         });
-        let duration = now.duration_since(run.created).unwrap_or_default();
-        let attempt = Attempt { agent: String::new(), started: run.created, duration, cause, slices: slice.into_iter().collect() };
+        let duration = now.duration_since(started).unwrap_or_default();
+        run.attempts.push(Attempt { agent: String::new(), started, duration, cause, slices: slice.into_iter().collect() });
         run.work = Work::of(pipeline, &self.places, record);
-        if let Some(totals) = &mut self.totals {
-            let stored = || read_totals(&self.places.root, &totals_file(&run.scenario)).filter(|(known, _)| *known == run.scenario);
-            let totals = totals.entry(run.scenario.clone()).or_insert_with(|| stored().map(|(_, totals)| totals).unwrap_or_default());
-            totals.add_attempt(&attempt, &run.work);
-            totals.add_run(cause, now);
-            self.telemetry.push(&run.scenario, totals);
-        }
-        run.attempts.push(attempt);
-        self.telemetry.ended(&run, cause, now);
     }
 
-    /// Stores the totals for the next command, and writes those of all scenarios for Prometheus.
-    fn store_totals(&self) -> io::Result<()> {
-        let root = &self.places.root;
-        let Some(changed) = self.totals.as_ref().filter(|changed| !changed.is_empty()) else { return Ok(()) };
-        let failed = |path: &Path, error| io::Error::other(format!("cannot write `{}`: {error}", path.display()));
-        for known in changed {
-            let path = runi_state::writable_path(root, &totals_file(known.0)).map_err(io::Error::other)?;
-            runi_state::write_file(&path, &serde_json::to_vec(&known)?).map_err(|error| failed(&path, error))?;
+    /// Changes the totals of a scenario. They are stored before they are pushed, so no later command pushes lower counters.
+    fn count(&mut self, run: &Run, add: impl FnOnce(&mut Totals)) {
+        if !self.wants_metrics {
+            return;
         }
-        let Some(path) = &self.metrics_file else { return Ok(()) };
+        let (root, file) = (&self.places.root, totals_file(&run.scenario));
+        let _lock = lock_totals(root);
+        let mut totals = read_totals(root, &file).filter(|(known, _)| *known == run.scenario).map(|(_, totals)| totals).unwrap_or_default();
+        add(&mut totals);
+        let path = runi_state::writable_path(root, &file).map_err(io::Error::other);
+        let stored = path.and_then(|path| write(&path, &serde_json::to_vec(&(&run.scenario, &totals))?));
+        self.stored = Some(self.stored.take().unwrap_or(Ok(())).and(stored));
+        self.telemetry.push(&run.scenario, &totals);
+    }
+
+    /// Writes the totals of all scenarios for Prometheus.
+    fn write_metrics(&self) -> io::Result<()> {
+        let (root, Some(path)) = (&self.places.root, &self.metrics_file) else { return Ok(()) };
+        let _lock = lock_totals(root);
         let files = std::fs::read_dir(runi_state::readable_path(root, TOTALS).map_err(io::Error::other)?)?.flatten();
         let all = files.filter_map(|file| read_totals(root, &format!("{TOTALS}/{}", file.file_name().to_str()?)));
+        let declared: BTreeMap<_, _> = all.filter(|(scenario, _)| self.declared.contains(&scenario.name)).collect();
         let mut metrics = Metrics::default();
-        all.collect::<BTreeMap<_, _>>().iter().for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
-        runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes()).map_err(|error| failed(path, error))
+        declared.iter().for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
+        write(path, metrics.to_string().as_bytes())
     }
 }
 
 impl Drop for Exports<'_> {
     fn drop(&mut self) {
-        if let Err(error) = self.store_totals() {
+        self.end();
+        if let Some(Err(error)) = self.stored.take().map(|stored| stored.and_then(|()| self.write_metrics())) {
             self.shell.status(Tone::Warn, "Telemetry", &format!("the metrics are not stored: {error}"));
         }
         close(&self.telemetry, self.shell);
     }
+}
+
+/// Lets other commands wait until the file is closed. Where a file system has no locks, they can overwrite each other's counts.
+fn lock_totals(root: &Path) -> Option<File> {
+    let file = File::create(runi_state::writable_path(root, &format!("{TOTALS}/lock")).ok()?).ok()?;
+    file.lock().ok().map(|()| file)
+}
+
+fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let written = runi_state::write_file(&std::path::absolute(path)?, bytes);
+    written.map_err(|error| io::Error::other(format!("cannot write `{}`: {error}", path.display())))
 }
 
 fn totals_file(scenario: &Scenario) -> String {

@@ -12,6 +12,7 @@
 use crate::barn::{ADMIT, PREFIX};
 use crate::cluster::Cluster;
 use crate::identity::Owner;
+use crate::metrics;
 use crate::run_tokens;
 use crate::tokens::{Scope, token_key};
 use base64::Engine as _;
@@ -86,8 +87,8 @@ pub(crate) fn check(cluster: &Cluster, path: &str, headers: &HeaderMap, owner: &
             false => Err(Status::permission_denied("only members of the cluster can do this")),
         };
     }
-    // It gets no changes, so it would accept tokens and machines that were removed long ago.
-    if *cluster.barn.is_full().borrow() && !cluster.barn.leads() {
+    // It gets no changes, so it would accept tokens and machines that were removed long ago. Its metrics tell only of itself.
+    if cluster.barn.is_left_behind() && path != metrics::PATH {
         return Err(Status::unavailable("the disk of this member is full, and it is not the leader; free some space, or call another one"));
     }
     if let Some(forwarded) = headers.get(FORWARDED).filter(|_| owner.is_member) {

@@ -66,8 +66,8 @@ pub(crate) fn scrape(cluster: &Cluster, caller: &Caller) -> Result<String, BarnE
     if leads {
         of_machines(cluster, &mut metrics)?;
     }
-    // Without a leader, its copy of the state may be old.
-    if leads || members.leader.is_some_and(|leader| leader != members.own) {
+    // Without a leader or with a full disk, its copy of the state may be old, and so may be the roles of the caller.
+    if leads || (members.leader.is_some_and(|leader| leader != members.own) && !cluster.barn.is_left_behind()) {
         of_herds(&cluster.barn, caller, &mut metrics)?;
     }
     Ok(metrics.to_string())

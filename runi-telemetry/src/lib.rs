@@ -129,7 +129,7 @@ impl Telemetry {
     /// Gives the receivers a short time for the last messages. What remains is dropped.
     pub fn close(&self) {
         let end = Instant::now() + self.settings.wait;
-        self.queues.values().for_each(Queue::hurry);
+        self.queues.values().for_each(|queue| queue.hurry(end));
         self.queues.values().for_each(|queue| queue.finish(end));
     }
 }

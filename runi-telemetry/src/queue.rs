@@ -12,6 +12,8 @@ const MAX_WAITING: usize = 16 << 20;
 const FULL_REQUEST: usize = 1 << 20;
 /// The seconds before a message is sent again.
 const PAUSES: [u64; 5] = [1, 2, 4, 8, 16];
+/// When the process is about to end, a pause takes at most this part of the remaining time. So all tries fit into it.
+const PART_OF_REST: u32 = 8;
 
 /// What a receiver has got.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,8 +36,8 @@ struct State {
     bytes: usize,
     /// How many messages the thread has taken.
     sending: u64,
-    /// Whether the process is about to end, so that nothing is sent twice.
-    is_in_a_hurry: bool,
+    /// When the process ends, as soon as this is known.
+    end: Option<Instant>,
     delivery: Delivery,
 }
 
@@ -106,10 +108,9 @@ impl Queue {
             let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else { continue };
             let mut sent = transport.send(&request);
             for pause in PAUSES {
-                if !sent.as_ref().is_err_and(|failure| failure.is_transient) || self.state().is_in_a_hurry {
-                    break;
-                }
-                drop(self.wait_while(Duration::from_secs(pause), |state| !state.is_in_a_hurry));
+                let Some(asked) = sent.as_ref().err().and_then(|failure| failure.retry_after) else { break };
+                std::thread::sleep(asked);
+                self.pause(Duration::from_secs(pause).saturating_sub(asked));
                 sent = transport.send(&request);
             }
             let mut state = self.state();
@@ -122,8 +123,17 @@ impl Queue {
         }
     }
 
-    pub(crate) fn hurry(&self) {
-        self.state().is_in_a_hurry = true;
+    fn pause(&self, usual: Duration) {
+        let end = self.state().end;
+        match end {
+            Some(end) => std::thread::sleep(usual.min(end.saturating_duration_since(Instant::now()) / PART_OF_REST)),
+            None => drop(self.wait_while(usual, |state| state.end.is_none())),
+        }
+    }
+
+    /// Shortens the pauses, so that the last messages get their tries before `end`.
+    pub(crate) fn hurry(&self, end: Instant) {
+        self.state().end = Some(end);
         self.0.1.notify_all();
     }
 

@@ -167,7 +167,7 @@ impl Reader<'_> {
         let [own, common] = names("TIMEOUT");
         let timeout = self.parsed(&[&own, &common], "a number of milliseconds", from_text::<u32>).filter(|timeout| *timeout > 0);
         let timeout = timeout.map_or(TIMEOUT, |timeout| Duration::from_millis(timeout.into()));
-        Some(http(Method::POST, url, "application/x-protobuf", headers.unwrap_or_default(), timeout))
+        Some(http(Method::POST, url, crate::otlp::CONTENT_TYPE, headers.unwrap_or_default(), timeout))
     }
 
     fn resource(&mut self) -> BTreeMap<String, String> {

@@ -18,6 +18,8 @@ const SUCCESS: Metric = Metric("runi_last_success_timestamp_seconds", "When the 
 const CHECKS: Metric = Metric("runi_last_run_failed_checks", "Checks that did not hold when they were last made.");
 const ROWS_IN: Metric = Metric("runi_stage_input_rows_total", "Rows that have entered a stage.");
 const ROWS: Metric = Metric("runi_stage_rows_total", "Rows that have left a stage.");
+const QUARANTINED: Metric =
+    Metric("runi_last_run_quarantined_ratio", "The share of its rows that a stage has quarantined when it last ran.");
 const BUSY: Metric = Metric("runi_stage_busy_seconds_total", "How long all workers have computed a stage.");
 const CPU: Metric = Metric("runi_slice_cpu_seconds_total", "The CPU time of slices.");
 const THROTTLED: Metric = Metric("runi_slice_throttled_seconds_total", "How long slices have waited because of their limit for cores.");
@@ -57,6 +59,8 @@ struct StageTotals {
     quarantined: f64,
     filtered: f64,
     busy: f64,
+    /// A share of the rows.
+    last_quarantined: f64,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -104,6 +108,7 @@ impl Totals {
                 totals.quarantined += stage.quarantined as f64;
                 totals.filtered += stage.filtered as f64;
                 totals.busy += seconds(stage.busy_ms);
+                totals.last_quarantined = stage.quarantined as f64 / stage.rows_in.max(1) as f64;
             }
         }
         if !attempt.slices.is_empty() {
@@ -126,7 +131,7 @@ impl Totals {
         }
     }
 
-    /// Adds its series. Counters begin with 0, because Prometheus does not see an increase in a series that is new.
+    /// Adds its series. Each state and cause has one from the first attempt on, because Prometheus sees no increase in a new series.
     pub fn describe(&self, scenario: &Scenario, metrics: &mut Metrics) {
         let Scenario { herd, workspace, environment, name } = scenario;
         let own = [("herd", herd), ("domain", &self.domain), ("workspace", workspace), ("environment", environment), ("scenario", name)];
@@ -154,6 +159,7 @@ impl Totals {
             let (name, contract) = (("stage", name.as_str()), ("contract", stage.contract.as_str()));
             add(ROWS_IN, &[name, contract], stage.rows_in);
             add(BUSY, &[name, contract], stage.busy);
+            add(QUARANTINED, &[name, contract], stage.last_quarantined);
             for (outcome, rows) in [("passed", stage.passed), ("quarantined", stage.quarantined), ("filtered", stage.filtered)] {
                 add(ROWS, &[name, contract, ("outcome", outcome)], rows);
             }

@@ -1,5 +1,6 @@
 //! Sends one message to a receiver, and waits for its answer.
 
+use crate::otlp;
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -7,6 +8,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use ureq::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use ureq::http::{HeaderMap, Method, Request};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use url::{Position, Url};
@@ -15,6 +17,8 @@ use url::{Position, Url};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The answer of Fluentd is much shorter.
 const MAX_ANSWER: usize = 1024;
+/// The longest pause that a receiver can ask for, in seconds.
+const MAX_RETRY_AFTER: u64 = 60;
 
 pub(crate) struct Message {
     /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
@@ -47,13 +51,17 @@ pub(crate) struct Http {
 
 pub(crate) struct Failure {
     pub reason: String,
-    /// Whether the same message may be accepted later.
-    pub is_transient: bool,
+    /// The shortest pause after which the same message may be accepted. `None` if it must not be sent again.
+    pub retry_after: Option<Duration>,
 }
 
 impl Failure {
     fn transient(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string(), is_transient: true }
+        Self { reason: reason.to_string(), retry_after: Some(Duration::ZERO) }
+    }
+
+    fn lasting(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), retry_after: None }
     }
 }
 
@@ -92,16 +100,23 @@ impl Http {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{}", self.url.path(), message.key));
         let request = Request::builder().method(self.method.clone()).uri(url.as_str()).body(message.body.as_slice());
-        let mut request = request.map_err(|error| Failure { reason: error.to_string(), is_transient: false })?;
+        let mut request = request.map_err(Failure::lasting)?;
         *request.headers_mut() = self.headers.clone();
         let mut answer = self.agent.get_or_init(|| self.connect()).run(request).map_err(Failure::transient)?;
-        // Only then can the connection be used again.
-        let _ = answer.body_mut().read_to_vec();
-        let status = answer.status();
+        // The connection can be used again only after the body was read.
+        let body = answer.body_mut().read_to_vec().unwrap_or_default();
+        let (status, is_otlp) = (answer.status(), self.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == otlp::CONTENT_TYPE));
         if status.is_success() {
-            return Ok(());
+            return match otlp::rejected(&body).filter(|_| is_otlp) {
+                Some(items) => Err(Failure::lasting(format!("the receiver has rejected {items} of the spans or log records"))),
+                None => Ok(()),
+            };
         }
-        Err(Failure { reason: format!("the answer is {status}"), is_transient: status == 429 || status.is_server_error() })
+        // OTLP forbids another try after any other status.
+        let is_transient = matches!(status.as_u16(), 429 | 502..=504) || (status.is_server_error() && !is_otlp);
+        let asked = answer.headers().get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok()?.parse::<u64>().ok());
+        let pause = Duration::from_secs(asked.unwrap_or_default().min(MAX_RETRY_AFTER));
+        Err(Failure { reason: format!("the answer is {status}"), retry_after: is_transient.then_some(pause) })
     }
 
     fn connect(&self) -> ureq::Agent {

@@ -176,6 +176,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
             }
         }
         Event::Waiting { pipeline, wait } => {
+            exports.waits();
             shell.status(
                 Tone::Warn,
                 "Retry",
@@ -189,6 +190,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
             }
         }
     })?;
+    exports.end();
     if not_run > NOT_RUN_SHOWN {
         shell.status(Tone::Warn, "Not run", &format!("and {} more", not_run - NOT_RUN_SHOWN));
     }

@@ -14,6 +14,9 @@ const CANARY: &str = "canary-7f3a";
 /// The first line and the headers of each request, and its body.
 type Requests = Mutex<Vec<(String, Vec<u8>)>>;
 
+/// How a receiver answers the first request for a path that contains a text: the status, headers and the body.
+type FirstAnswers = &'static [(&'static str, &'static str)];
+
 /// A web server that accepts everything.
 pub struct Receiver {
     address: String,
@@ -22,10 +25,14 @@ pub struct Receiver {
 
 impl Receiver {
     pub fn start() -> Self {
+        Self::answering(&[])
+    }
+
+    fn answering(first: FirstAnswers) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let receiver = Self { address: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };
         let requests = Arc::clone(&receiver.requests);
-        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| _ = answer(&stream, &requests)));
+        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| _ = answer(&stream, &requests, first)));
         receiver
     }
 
@@ -53,13 +60,16 @@ impl Receiver {
     }
 }
 
-fn answer(mut stream: &TcpStream, requests: &Requests) -> Option<()> {
+fn answer(mut stream: &TcpStream, requests: &Requests, first: FirstAnswers) -> Option<()> {
     let (mut reader, mut head) = (BufReader::new(stream), String::new());
     while reader.read_line(&mut head).ok()? > 2 {}
     let mut body = vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: "))?.parse().ok()?];
     reader.read_exact(&mut body).ok()?;
-    requests.lock().unwrap().push((head, body));
-    stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").ok()
+    let mut requests = requests.lock().unwrap();
+    let special = first.iter().find(|(path, _)| head.contains(path) && !requests.iter().any(|(head, _)| head.contains(path)));
+    requests.push((head, body));
+    let (status, body) = special.and_then(|(_, answer)| answer.split_once("\n\n")).unwrap_or(("200 OK", ""));
+    stream.write_all(format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes()).ok()
 }
 
 fn run(space: &Space, variables: &[(&str, &str)]) -> CommandResult {
@@ -116,6 +126,52 @@ fn a_failure_is_told_without_its_message_and_counters_go_on() {
     assert_eq!(events[1]["run"]["facets"]["errorMessage"]["message"], "the run has failed with an error: E0803 (bad-input)");
     let twice = "scenario=\"copy-rows\",state=\"failed\"} 2\n";
     assert!(space.text("runi.prom").contains(twice) && receiver.has("PUT /metrics/job/runi/", twice), "{}", space.text("runi.prom"));
+}
+
+#[test]
+fn a_run_with_several_attempts_ends_once() {
+    let slow = "@step(name=Slow)\n    @do  select a.id, a.name from rows a, rows b, rows c, rows d where a.id + b.id + c.id + d.id < 0\n  \
+                @timeout(300ms)\n  @retry(times=1, backoff=10ms)\n  @sink(type=csv, path=\"out/rows.csv\")";
+    let rows: String = (0..2000).map(|id| format!("{id},a\n")).collect();
+    let space = Space::rows_with(format!("id,name\n{rows}"), &[("@sink(type=csv, path=\"out/rows.csv\")", slow)]);
+    let receiver = Receiver::start();
+    run(&space, &[&receiver.variables()[..], &[("RUNI_METRICS_FILE", "runi.prom")]].concat()).exits(4);
+    assert_eq!(kinds(&receiver.events()), ["START", "FAIL"]);
+    let metrics = space.text("runi.prom");
+    assert!(metrics.contains("state=\"failed\"} 1\n") && metrics.contains("cause=\"timeout\"} 2\n"), "{metrics}");
+    assert!(receiver.has("/v1/logs", "will start again") && receiver.has("PUT /metrics/", "state=\"failed\"} 0\n"));
+}
+
+#[test]
+fn the_file_with_metrics_has_the_scenarios_that_exist() {
+    let space = Space::rows("id,name\n1,a\nx,b\n");
+    let other = "Feature: More\n\nScenario: Other\n  @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  \
+                 @sink(type=csv, path=\"out/other.csv\")\n";
+    space.write("features/other.dsl", other);
+    let after = |arguments: &[&str]| {
+        CommandResult::new(space.command(arguments).env("RUNI_METRICS_FILE", "runi.prom").output().unwrap(), arguments).exits(0);
+        space.text("runi.prom")
+    };
+    let first = after(&["run"]);
+    assert!(first.lines().any(|line| line.starts_with("runi_last_run_quarantined_ratio{") && line.ends_with(" 0.5")), "{first}");
+    assert!(after(&["run", "copy-rows"]).contains("scenario=\"other\""));
+    std::fs::remove_file(space.path("features/other.dsl")).unwrap();
+    assert!(!after(&["run"]).contains("scenario=\"other\""));
+}
+
+#[test]
+fn the_last_messages_are_sent_again_if_the_receiver_allows_it() {
+    let space = Space::rows("id,name\n1,a\n");
+    let receiver = Receiver::answering(&[
+        ("/metrics/", "503 Service Unavailable\r\nretry-after: 1\n\n"),
+        ("/v1/traces", "500 Internal Server Error\n\n"),
+        // A partial success with three rejected records.
+        ("/v1/logs", "200 OK\n\n\x0a\x02\x08\x03"),
+    ]);
+    let done = run(&space, &[&receiver.variables()[..], &[("OTEL_EXPORTER_OTLP_TIMEOUT", "120000")]].concat());
+    done.exits(0).stderr_has(&["1 message (traces): the answer is 500", "(logs): the receiver has rejected 3"]);
+    let pushed = String::from_utf8(receiver.bodies("PUT /metrics/")).unwrap();
+    assert!(pushed.matches("state=\"succeeded\"} 1\n").count() >= 2, "{pushed}");
 }
 
 #[test]

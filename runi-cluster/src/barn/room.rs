@@ -31,6 +31,11 @@ impl Barn {
         self.rooms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the others may change the state without this member, because its disk is full.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        *self.disk.is_full.borrow() && !self.leads()
+    }
+
     /// Whether the disk of this member is full.
     pub(crate) fn is_full(&self) -> watch::Receiver<bool> {
         self.disk.is_full.subscribe()

@@ -1,4 +1,4 @@
-//! The fields of <https://github.com/open-telemetry/opentelemetry-proto> that Runi sends. Version 1 of the protocol is stable.
+//! The fields of <https://github.com/open-telemetry/opentelemetry-proto> that Runi uses. Version 1 of the protocol is stable.
 //!
 //! Requests for traces and for logs have the same three outer messages, so these hold encoded items.
 
@@ -9,6 +9,20 @@ use prost::{Message, Oneof};
 pub(super) struct Request {
     #[prost(message, repeated, tag = "1")]
     pub resources: Vec<ResourceItems>,
+}
+
+/// `ExportTraceServiceResponse` or `ExportLogsServiceResponse`.
+#[derive(Message)]
+pub(super) struct Response {
+    #[prost(message, optional, tag = "1")]
+    pub partial_success: Option<PartialSuccess>,
+}
+
+/// `ExportTracePartialSuccess` or `ExportLogsPartialSuccess`.
+#[derive(Message)]
+pub(super) struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    pub rejected: i64,
 }
 
 /// `ResourceSpans` or `ResourceLogs`.

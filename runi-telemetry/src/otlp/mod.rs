@@ -7,11 +7,18 @@ use crate::log::Record;
 use crate::run::Run;
 use crate::trace::Span;
 use messages::{AnyValue, Event, KIND_INTERNAL, KeyValue, LogRecord, Request, Resource, ResourceItems, STATUS_ERROR, Scalar, Scope};
-use messages::{ScopeItems, Status};
+use messages::{Response, ScopeItems, Status};
 use prost::Message;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+pub(crate) const CONTENT_TYPE: &str = "application/x-protobuf";
+
+/// How many items the receiver has rejected, although the status of its answer says success. `None` if it has taken all.
+pub(crate) fn rejected(answer: &[u8]) -> Option<i64> {
+    Some(Response::decode(answer).ok()?.partial_success?.rejected).filter(|items| *items > 0)
+}
 
 pub(crate) fn traces(resource: &BTreeMap<String, String>, run: &Run, spans: Vec<Span>) -> Vec<u8> {
     let span = |span: Span| messages::Span {

@@ -95,6 +95,11 @@ fn changes_go_on_while_most_members_have_room() {
     std::fs::write(&account, login.to_string()).unwrap();
     let refused = cluster.command(root, &["secret", "list"]).env("RUNI_CLUSTER", &account).output().unwrap();
     assert!(errors(&refused).contains("disk of this member is full"), "{}", errors(&refused));
+    // Prometheus has to learn of the disk, but nothing about herds.
+    let address = &cluster.addresses(root)["one"];
+    let (_, metrics) = cluster.scrape_at(address, &cluster.own_credentials().token);
+    assert!(metrics.contains("runi_member_disk_full 1\n") && !metrics.contains("herd=\""), "{metrics}");
+    assert_eq!(cluster.scrape_at(address, "wrong").0, 401);
 
     fill(&two);
     cluster.wait_for(root, &["cluster", "status"], |status| says(status, "two", "disk is full") && says(status, "one", "disk is full"));

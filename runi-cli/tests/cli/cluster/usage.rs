@@ -18,11 +18,15 @@ impl Cluster {
 
     /// The status and the text of `/metrics`.
     fn scrape(&self, token: &str) -> (u16, String) {
+        self.scrape_at(&self.own_credentials().address, token)
+    }
+
+    pub(super) fn scrape_at(&self, address: &str, token: &str) -> (u16, String) {
         let credentials = self.own_credentials();
         let roots = [ureq::tls::Certificate::from_pem(credentials.authority.as_bytes()).unwrap()];
         let tls = ureq::tls::TlsConfig::builder().root_certs(roots.into()).build();
         let agent = ureq::Agent::config_builder().tls_config(tls).proxy(None).http_status_as_error(false).build().new_agent();
-        let request = agent.get(format!("https://{}/metrics", credentials.address));
+        let request = agent.get(format!("https://{address}/metrics"));
         let mut answer = request.header("authorization", format!("Bearer {token}")).call().unwrap();
         (answer.status().as_u16(), answer.body_mut().read_to_string().unwrap())
     }
@@ -75,6 +79,8 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     let space = two_herds(&format!("{roles}\n[budget]\nwarn = 1\nstop = 1_000"));
     let root = space.root();
     space.replace("features/all.dsl", "@herd(team)\nScenario: ours", "@module(domain=shop)\n@herd(team)\nScenario: ours");
+    // Only a schedule can be late. This one is due once in four years.
+    space.replace("features/all.dsl", "Scenario: theirs\n", "Scenario: theirs\n  @schedule(\"0 0 29 2 *\")\n");
     let (mut cluster, receiver) = (Cluster::new(), Receiver::start());
     cluster.start_with(&receiver, root);
     assert!(cluster.command(root, &["apply", "--wait"]).env("TRACEPARENT", TRACEPARENT).output().unwrap().status.success());
