@@ -30,7 +30,7 @@ pub(crate) struct Change {
     pub environment: String,
     /// The revision of the deployment that it changes.
     pub revision: u64,
-    /// The name of an override. Empty for a plan.
+    /// The name of an override, or that it comes from a branch. Empty for other plans.
     pub subject: String,
     /// Says exactly what is to count from then on.
     pub title: String,
@@ -69,15 +69,19 @@ fn approvers(demands: &[api::Demand]) -> BTreeSet<String> {
 }
 
 /// Adds the record of a change with its approvers. Each herd reads only its own ones.
+///
+/// Free text belongs in `detail`, which follows the approvers. There it can neither pass for them nor push them out of the record.
 pub(crate) fn record_approved(
     transaction: Transaction,
     herds: impl IntoIterator<Item = String>,
     demands: &[api::Demand],
     who: &str,
     action: &str,
+    detail: &str,
 ) -> Result<Transaction, BarnError> {
-    let phrase =
-        |names: Vec<String>| if names.is_empty() { action.to_owned() } else { format!("{action}, approved by {}", names.join(", ")) };
+    let phrase = |names: Vec<String>| {
+        if names.is_empty() { format!("{action}{detail}") } else { format!("{action}, approved by {}{detail}", names.join(", ")) }
+    };
     let own = |herd: String| {
         let names = demands.iter().find(|demand| demand.herd == herd).map(|demand| demand.approved_by.clone());
         (herd, (!demands.is_empty()).then(|| phrase(names.unwrap_or_default())))

@@ -81,6 +81,16 @@ pub(crate) struct Release {
     /// By herd.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub approved_by: BTreeMap<String, Vec<String>>,
+    /// `None` unless it comes from a branch that the cluster follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fetched: Option<Fetched>,
+}
+
+/// A commit that the cluster has downloaded and built itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Fetched {
+    pub url: String,
+    pub commit: String,
 }
 
 impl Deployed {

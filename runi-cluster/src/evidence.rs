@@ -4,7 +4,7 @@ use crate::approvals::VERBS;
 use crate::artifacts::blocking;
 use crate::barn::BarnError;
 use crate::cluster::{Cluster, status};
-use crate::deployment::{Deployment, Release};
+use crate::deployment::{Deployment, Fetched, Release};
 use crate::records::{ALL, DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
 use crate::roles::StoredHerd;
 use crate::tidy::{KEPT_RELEASES, KEPT_RUNS};
@@ -107,6 +107,9 @@ impl Cluster {
         let columns = ["time", "workspace", "environment", "artifact", "commit", "applied by", "approved by"];
         let mut releases =
             exhibit("releases", "Releases", &columns, "Runi does not see reviews in the repository, or runs outside of the cluster.");
+        releases
+            .gaps
+            .push("A commit that is marked as claimed is what the builder of the artifact says. The cluster has not seen it.".to_owned());
         let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
         let mut tests = exhibit("tests", "Tests of released artifacts", &["artifact", "tests", "signature", "provenance"], gap);
         if question.herd.is_some() {
@@ -122,10 +125,14 @@ impl Cluster {
             }
             for release in kept.iter().filter(|release| question.period.contains(&release.time)) {
                 let stored = self.stored_artifact(&release.artifact)?;
-                let commit = stored.as_ref().map(|stored| stored.commit.clone()).unwrap_or_default();
+                let claimed = stored.as_ref().map(|stored| &stored.commit).filter(|commit| !commit.is_empty());
+                let (commit, by) = match &release.fetched {
+                    Some(Fetched { url, commit }) => (format!("{commit} of {url}"), format!("the branch, as {}", release.by)),
+                    None => (claimed.map(|commit| format!("claimed: {commit}")).unwrap_or_default(), release.by.clone()),
+                };
                 let approvers = release.approved_by.iter().filter(|(herd, _)| question.covers(herd));
                 let approvers = joined(approvers.map(|(herd, names)| format!("{} for {herd}", names.join(" and "))));
-                add(&mut releases, &[&time(release.time), workspace, environment, &release.artifact, &commit, &release.by, &approvers]);
+                add(&mut releases, &[&time(release.time), workspace, environment, &release.artifact, &commit, &by, &approvers]);
                 artifacts.insert(release.artifact.clone(), stored.map(|stored| stored.checks).unwrap_or_default());
             }
         }
@@ -145,7 +152,7 @@ impl Cluster {
         for (number, run) in entries.iter().map(message::<Run>).enumerate() {
             let run = run?;
             let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());
-            if let Some(ended) = ended.filter(|ended| number == 0 && entries.len() >= KEPT_RUNS && *ended > question.period.start) {
+            if let Some(ended) = ended.filter(|ended| number + KEPT_RUNS == entries.len() && *ended > question.period.start) {
                 quality.gaps.push(format!("The cluster keeps {KEPT_RUNS} runs, so those before {} are missing.", time(ended)));
             }
             if !has_ended(&run)

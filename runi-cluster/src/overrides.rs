@@ -14,6 +14,7 @@ use runi_lang::workspace::OpenError;
 use runi_lang::workspace::herd::{Herd, parse_bytes, parse_cpu};
 use runi_model::ir::Resources;
 use runi_sbom::{Compiled, ContentsError};
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 use tonic::Status;
 
@@ -76,7 +77,36 @@ pub(crate) fn check_limits(deployed: &Deployed, scenario: &str, overrides: &[Ove
     Err(Status::failed_precondition(format!("`{scenario}` would need more than the {quota} of the herd `{}`; {next}", deployed.herd)))
 }
 
+/// The sets of variables that can count together: those of each herd and of all herds, now and after each of them has ended.
+fn combinations(overrides: &[Override]) -> Vec<Vec<Override>> {
+    let variables = || overrides.iter().filter(|one| one.scenario.is_empty());
+    let end = |one: &Override| one.until.unwrap_or_default().seconds;
+    let herds: BTreeSet<Option<&String>> = variables().flat_map(|one| &one.herds).map(Some).chain([None]).collect();
+    let mut found = Vec::new();
+    for herd in herds {
+        let own = || variables().filter(|one| herd.is_none_or(|herd| one.herds.contains(herd)));
+        for first in own() {
+            let together: Vec<Override> = own().filter(|one| end(one) >= end(first)).cloned().collect();
+            if !found.contains(&together) {
+                found.push(together);
+            }
+        }
+    }
+    found
+}
+
 impl Cluster {
+    /// Refuses overrides of which a run could get a part that is not valid.
+    pub(crate) async fn check_combinations(&self, deployment: &Deployment, overrides: &[Override]) -> Result<(), Status> {
+        for together in combinations(overrides) {
+            self.with_variables(deployment, &together).await.map_err(|error| {
+                let names = together.iter().map(Override::key).collect::<Vec<_>>().join("`, `");
+                Status::new(error.code(), format!("a run could get only `{names}`, without the other overrides: {}", error.message()))
+            })?;
+        }
+        Ok(())
+    }
+
     /// What a deployment becomes with the variables of these overrides. Refuses values that only a new version could bring.
     pub(crate) async fn with_variables(&self, deployment: &Deployment, overrides: &[Override]) -> Result<Deployment, Status> {
         let variables: Vec<_> = overrides.iter().filter_map(Override::variable).collect();
@@ -90,12 +120,14 @@ impl Cluster {
             Declared::with(&artifact, &environment, &compiled.pipelines).map_err(|error| Status::internal(error.to_string()))
         };
         let changed = blocking(compile).await?.ok_or_else(|| Status::internal("the artifact has lost its environment"))?.deployment;
-        // The cluster has checked the secrets, and orders the runs, as the artifact declares them.
+        // The cluster has checked the secrets, and starts and orders the runs, as the artifact declares them.
         let is_like = |(name, deployed): (&String, &Deployed)| {
-            changed.scenarios.get(name).is_some_and(|other| other.secrets == deployed.secrets && other.after == deployed.after)
+            changed.scenarios.get(name).is_some_and(|other| {
+                other.secrets == deployed.secrets && other.after == deployed.after && other.schedule == deployed.schedule
+            })
         };
         if !deployment.scenarios.iter().all(is_like) {
-            let message = "with this value, a scenario needs other secrets, or reads from other scenarios; change `Runi.toml` instead";
+            let message = "with this value, a scenario needs other secrets or another schedule, or reads from other scenarios; change `Runi.toml` instead";
             return Err(Status::failed_precondition(message));
         }
         Ok(changed)
@@ -105,19 +137,21 @@ impl Cluster {
     /// revision of the overrides.
     pub(crate) async fn check_overrides(&self, wanted: &Deployment, known: Option<&Deployment>) -> Result<u64, Status> {
         let (overrides, revision) = active(&self.barn, &wanted.workspace, &wanted.environment).map_err(status)?;
-        let Some(known) = known.filter(|_| overrides.iter().any(|one| one.scenario.is_empty())) else { return Ok(revision) };
+        let Some(known) = known else { return Ok(revision) };
         let refuse = |reason: &str| {
             let next = "`runi config list` shows the overrides, and `runi config unset` ends one";
             Status::failed_precondition(format!("an override does not fit this version: {reason}; {next}"))
         };
-        let after = self.with_variables(wanted, &overrides).await.map_err(|error| refuse(error.message()))?;
-        let before = self.with_variables(known, &overrides).await.map_err(|error| refuse(error.message()))?;
-        // Such a change would need neither a permission nor an approval.
-        let is_hidden = |(name, deployed): (&String, &Deployed)| {
-            known.scenarios.get(name) == Some(deployed) && before.scenarios.get(name) != after.scenarios.get(name)
-        };
-        if wanted.scenarios.iter().any(is_hidden) {
-            return Err(refuse("a scenario changes only while the override lasts, so the plan cannot show this"));
+        for together in combinations(&overrides) {
+            let after = self.with_variables(wanted, &together).await.map_err(|error| refuse(error.message()))?;
+            let before = self.with_variables(known, &together).await.map_err(|error| refuse(error.message()))?;
+            // Such a change would need neither a permission nor an approval.
+            let is_hidden = |(name, deployed): (&String, &Deployed)| {
+                known.scenarios.get(name) == Some(deployed) && before.scenarios.get(name) != after.scenarios.get(name)
+            };
+            if wanted.scenarios.iter().any(is_hidden) {
+                return Err(refuse("a scenario changes only while the override lasts, so the plan cannot show this"));
+            }
         }
         Ok(revision)
     }

@@ -4,7 +4,9 @@ use crate::artifacts::StoredArtifact;
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
-use crate::records::{ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, from_json, has_ended, log_prefix, message, queue, run_key};
+use crate::records::{
+    ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, from_json, has_ended, log_prefix, message, queue, run_key, scenario_path,
+};
 use crate::{cost, decisions, metrics};
 use runi_api::v1::Run;
 use serde::Deserialize;
@@ -13,6 +15,8 @@ use std::time::{Duration, SystemTime};
 
 /// How many runs are kept, with what they have printed.
 pub(crate) const KEPT_RUNS: usize = 10_000;
+/// How many runs of each declared scenario are kept beyond that, so that busy schedules do not erase the history of others.
+const KEPT_OF_SCENARIO: usize = 10;
 /// How many releases of a workspace are kept in an environment.
 pub(crate) const KEPT_RELEASES: usize = 100;
 /// How long requests can be repeated, and how long an artifact may wait until it is applied.
@@ -25,14 +29,40 @@ struct Applied {
     artifact: String,
 }
 
+/// Decides which runs are kept. It has to see the newest ones first.
+#[derive(Default)]
+struct History {
+    seen: usize,
+    /// How many more runs each declared scenario keeps.
+    left: BTreeMap<String, usize>,
+    /// The runs whose result a waiting one still needs.
+    awaited: BTreeSet<String>,
+}
+
+impl History {
+    fn keeps(&mut self, run: &Run) -> bool {
+        self.seen += 1;
+        let left = self.left.get_mut(&scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
+        let is_recent = left.filter(|left| **left > 0).map(|left| *left -= 1).is_some();
+        is_recent || self.seen <= KEPT_RUNS || !has_ended(run) || self.awaited.contains(&run.id)
+    }
+}
+
 pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     let (barn, now) = (&cluster.barn, SystemTime::now());
     let mut unused: Vec<String> = Vec::new();
     let runs = barn.list_back(RUNS, "", ALL)?;
+    let mut history = History::default();
     let mut rounds: BTreeSet<String> = BTreeSet::new();
-    for (newer, run) in runs.iter().map(message).enumerate() {
+    for deployment in barn.list(DEPLOYMENTS, "", ALL)?.0.iter().map(from_json::<Deployment>) {
+        let Deployment { workspace, environment, scenarios, .. } = deployment?;
+        let paths = scenarios.iter().map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
+        history.left.extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
+    }
+    history.awaited.extend(queue(barn)?.into_iter().flat_map(|(run, _)| run.after));
+    for run in runs.iter().map(message) {
         let run: Run = run?;
-        if newer >= KEPT_RUNS && has_ended(&run) {
+        if !history.keeps(&run) {
             unused.extend(barn.list(&log_prefix(&run.id), "", ALL)?.0.into_iter().map(|entry| entry.key));
             unused.push(run_key(&run.id));
         } else {
@@ -60,6 +90,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     for deployment in barn.list(DEPLOYMENTS, "", ALL)?.0.iter().map(from_json::<Deployment>) {
         used.insert(deployment?.artifact);
     }
+    used.extend(crate::gitops::all(barn)?.into_iter().filter_map(|repository| Some(repository.progress?.accepted)));
     used.extend(queue(barn)?.into_iter().map(|(run, _)| run.artifact));
     for entry in barn.list(ARTIFACTS, "", ALL)?.0 {
         let stored: StoredArtifact = from_json(&entry)?;
@@ -76,4 +107,23 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
         tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runi_api::v1::run::State;
+
+    #[test]
+    fn a_busy_scenario_does_not_erase_the_last_runs_of_others() {
+        let run =
+            |scenario: &str| Run { id: scenario.to_owned(), scenario: scenario.to_owned(), state: State::Failed.into(), ..Run::default() };
+        let left = ["busy", "nightly"].map(|name| (scenario_path("", "", "", name), KEPT_OF_SCENARIO)).into();
+        let mut history = History { seen: 0, left, awaited: ["awaited".to_owned()].into() };
+        let mut kept = |scenario: &str, count: usize| (0..count).filter(|_| history.keeps(&run(scenario))).count();
+        assert_eq!(
+            [kept("busy", KEPT_RUNS + 5), kept("nightly", 50), kept("removed", 1), kept("awaited", 1)],
+            [KEPT_RUNS, KEPT_OF_SCENARIO, 0, 1]
+        );
+    }
 }

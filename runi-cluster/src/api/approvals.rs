@@ -31,13 +31,14 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
 }
 
 /// A plan as something to approve. `commit` is that of its artifact, and may be empty.
-pub(super) fn change(plan: &Plan, known: Option<&Deployment>, commit: &str) -> Change {
+pub(super) fn change(plan: &Plan, known: Option<&Deployment>, commit: &str, is_branch: bool) -> Change {
     let commit = if commit.is_empty() { String::new() } else { format!(" of the commit {commit}") };
     Change {
         workspace: plan.workspace.clone(),
         environment: plan.environment.clone(),
         revision: plan.revision,
-        subject: String::new(),
+        // A commit that waits and a rollback of the same account must not replace each other. No override has such a name.
+        subject: if is_branch { "the branch".to_owned() } else { String::new() },
         title: format!("the artifact {}{commit}", plan.artifact),
         effects: effects(plan, known),
     }

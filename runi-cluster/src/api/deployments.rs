@@ -10,7 +10,7 @@ use crate::artifacts::blocking;
 use crate::barn::{BarnError, Entry, Transaction};
 use crate::catalog;
 use crate::cluster::{encode, status};
-use crate::deployment::{Declared, Deployment, Release};
+use crate::deployment::{Declared, Deployment, Fetched, Release};
 use crate::drift::{self, retired, undeclared_herds};
 use crate::metadata;
 use crate::records::{self, deployment_key, from_json, herd_key, json, latest_key, overrides_key, release_prefix};
@@ -53,8 +53,8 @@ pub(crate) struct Origin {
     pub transaction: Transaction,
     /// Who must not approve it.
     pub authors: Vec<String>,
-    /// For the end of the record in the audit log.
-    pub phrase: String,
+    /// `None` unless it comes from a branch.
+    pub fetched: Option<Fetched>,
     /// The span of whoever has asked for it. Empty if there is none.
     pub traceparent: String,
 }
@@ -246,7 +246,8 @@ impl ClusterService {
         let transaction = origin.transaction.require(overrides_key(&wanted.workspace, &wanted.environment), overrides);
         let (uploader, commit) =
             self.0.stored_artifact(&plan.artifact).map_err(status)?.map(|stored| (stored.by, stored.commit)).ok_or_else(stale)?;
-        let (change, authors) = (change(&plan, known.as_ref(), &commit), origin.authors.into_iter().chain([uploader]));
+        let change = change(&plan, known.as_ref(), &commit, origin.fetched.is_some());
+        let authors = origin.authors.into_iter().chain([uploader]);
         let (transaction, demands) = match self.0.consent(transaction, change, &caller.name, authors).await? {
             Consent::Given(transaction, demands) => (transaction, demands),
             Consent::Missing(reason) => return Ok(Applied::Waiting(reason)),
@@ -273,13 +274,15 @@ impl ClusterService {
             transaction = drift::forget(transaction, wanted, &removed.scenario);
         }
         let approved_by = demands.iter().map(|demand| (demand.herd.clone(), demand.approved_by.clone())).collect();
-        let release = Release { artifact: wanted.artifact.clone(), time: SystemTime::now(), by: caller.name.clone(), approved_by };
+        let fetched = origin.fetched;
+        let detail = fetched.as_ref().map(|Fetched { url, commit }| format!(", from the commit {commit} of {url}")).unwrap_or_default();
+        let release = Release { artifact: wanted.artifact.clone(), time: SystemTime::now(), by: caller.name.clone(), approved_by, fetched };
         let prefix = release_prefix(&wanted.workspace, &wanted.environment);
         let number = format!("{prefix}{}", records::new_ids(&self.0.barn, &prefix).map_err(status)?.next().unwrap_or_default());
         transaction = transaction.put(number, encode(&release).map_err(status)?);
-        let action = format!("applied {} of `{}` in `{}`{}", plan.artifact, plan.workspace, plan.environment, origin.phrase);
+        let action = format!("applied {} of `{}` in `{}`", plan.artifact, plan.workspace, plan.environment);
         let readers = needs.into_iter().map(|(herd, _)| herd);
-        let transaction = record_approved(transaction, readers, &demands, &caller.name, &action).map_err(status)?;
+        let transaction = record_approved(transaction, readers, &demands, &caller.name, &action, &detail).map_err(status)?;
         if self.start(transaction, &runs, key.as_ref()).await? {
             return Ok(Applied::Started(runs));
         }

@@ -17,7 +17,7 @@ use runi_api::v1::{self as api, Override, Overrides};
 use runi_lang::workspace::Permission;
 use std::collections::BTreeSet;
 use std::time::SystemTime;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// What has to last longer belongs in the workspace.
 const MAX_DAYS: u32 = 366;
@@ -55,6 +55,27 @@ impl ClusterService {
         Ok(shown)
     }
 
+    /// Refuses callers that can change no scenario of a deployment, before the cluster compiles anything for them.
+    async fn require_developer(&self, caller: &Caller, deployment: &Deployment) -> Result<(), Status> {
+        self.require_reader(caller, deployment).await?;
+        let herds: BTreeSet<&String> = deployment.scenarios.values().map(|deployed| &deployed.herd).collect();
+        let first = |permission| herds.iter().find(|herd| self.can(caller, permission, herd).unwrap_or(false));
+        match first(Permission::ApplyScenarios).or_else(|| first(Permission::ReadRuns)) {
+            Some(herd) => self.0.require(caller, Permission::ApplyScenarios, herd).await,
+            None => Err(at_the_same_time()),
+        }
+    }
+
+    /// What the compiler says can name the files and variables of any herd.
+    fn shown_error(&self, error: Status, deployment: &Deployment, caller: &Caller) -> Status {
+        let reads_all = deployment.scenarios.values().all(|one| self.can(caller, Permission::ReadRuns, &one.herd).unwrap_or(false));
+        if reads_all || !matches!(error.code(), Code::InvalidArgument | Code::FailedPrecondition) {
+            return error;
+        }
+        let next = "only those with a role in all of its herds see the reason, but `runi check --var NAME=VALUE` shows errors";
+        Status::new(error.code(), format!("the overrides would not fit the workspace; {next}"))
+    }
+
     /// The herds whose scenarios an override changes, if it is valid beside the others.
     async fn herds_of(
         &self,
@@ -65,7 +86,9 @@ impl ClusterService {
     ) -> Result<BTreeSet<String>, Status> {
         let all = [others, std::slice::from_ref(new)].concat();
         if new.scenario.is_empty() {
-            let (before, after) = (self.0.with_variables(deployment, others).await?, self.0.with_variables(deployment, &all).await?);
+            let shown = |error| self.shown_error(error, deployment, caller);
+            let before = self.0.with_variables(deployment, others).await.map_err(shown)?;
+            let after = self.0.with_variables(deployment, &all).await.map_err(shown)?;
             let changed = before.scenarios.iter().filter(|(name, deployed)| after.scenarios.get(*name) != Some(*deployed));
             return Ok(changed.map(|(_, deployed)| deployed.herd.clone()).collect());
         }
@@ -87,7 +110,7 @@ impl ClusterService {
         let missing = || Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`"));
         let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
         let (deployment, revision) = found.filter(|(deployment, _)| !deployment.scenarios.is_empty()).ok_or_else(missing)?;
-        self.require_reader(&caller, &deployment).await?;
+        self.require_developer(&caller, &deployment).await?;
         let (mut overrides, listed) = active(&self.0.barn, &workspace, &environment).map_err(status)?;
         let replaced = overrides.iter().position(|other| other.key() == new.key()).map(|at| overrides.remove(at));
         let mut herds = self.herds_of(&new, &overrides, &deployment, &caller).await?;
@@ -105,20 +128,23 @@ impl ClusterService {
         if replaced.as_ref() == Some(&new) {
             return Ok(Response::new(new));
         }
+        overrides.push(new.clone());
+        if new.scenario.is_empty() {
+            self.0.check_combinations(&deployment, &overrides).await.map_err(|error| self.shown_error(error, &deployment, &caller))?;
+        }
         let Deployment { workspace, environment, .. } = deployment;
         let (key, title) = (overrides_key(&workspace, &environment), new.to_string());
-        let reason = if new.reason.is_empty() { String::new() } else { format!(" ({})", new.reason) };
-        let action = format!("set {title} for `{workspace}` in `{environment}`{reason}");
+        let reason = if new.reason.is_empty() { String::new() } else { format!(", with the reason {:?}", new.reason) };
+        let (action, detail) = (format!("set an override for `{workspace}` in `{environment}`"), format!(": {title}{reason}"));
         let effects = herds.iter().map(|herd| (herd.clone(), format!("overrides `{}`", new.key()))).collect();
         let change = Change { workspace, environment, revision, subject: new.key(), title, effects };
-        overrides.push(new.clone());
         let transaction = Transaction::default().require(deployed, revision).require(&key, listed);
         let transaction = transaction.put(key, Overrides { overrides }.encode_to_vec());
         let (transaction, demands) = match self.0.consent(transaction, change, &caller.name, []).await? {
             Consent::Given(transaction, demands) => (transaction, demands),
             Consent::Missing(reason) => return Err(Status::failed_precondition(format!("{reason}; then repeat this command"))),
         };
-        let transaction = record_approved(transaction, herds, &demands, &caller.name, &action).map_err(status)?;
+        let transaction = record_approved(transaction, herds, &demands, &caller.name, &action, &detail).map_err(status)?;
         if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(new)) } else { Err(at_the_same_time()) }
     }
 
@@ -129,7 +155,7 @@ impl ClusterService {
         Ok(Response::new(Overrides { overrides: self.shown_overrides(&workspace, &or_default(environment), &caller)? }))
     }
 
-    /// This needs no approval, because it brings back what was approved.
+    /// This needs no approval, because it brings back a value that was approved.
     pub(super) async fn forget_override(&self, request: Request<api::RemoveOverrideRequest>) -> Answer<Override> {
         let caller = caller(&request)?;
         let api::RemoveOverrideRequest { workspace, environment, name, scenario } = request.into_inner();
@@ -144,9 +170,18 @@ impl ClusterService {
             self.0.require(&caller, Permission::ApplyScenarios, herd).await?;
         }
         let key = overrides_key(&workspace, &environment);
-        let transaction = Transaction::default().require(&key, revision).put(key, Overrides { overrides }.encode_to_vec());
+        let deployed = deployment_key(&workspace, &environment);
+        let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
+        if let Some((deployment, _)) = found.as_ref().filter(|_| removed.scenario.is_empty()) {
+            self.0.check_combinations(deployment, &overrides).await.map_err(|error| {
+                let error = self.shown_error(error, deployment, &caller);
+                Status::new(error.code(), format!("end the overrides that need `{name}` first: {}", error.message()))
+            })?;
+        }
+        let transaction = Transaction::default().require(deployed, found.map_or(0, |(_, revision)| revision));
+        let transaction = transaction.require(&key, revision).put(key, Overrides { overrides }.encode_to_vec());
         let action = format!("ended the override of `{name}` for `{workspace}` in `{environment}`");
-        let transaction = record_approved(transaction, removed.herds.clone(), &[], &caller.name, &action).map_err(status)?;
+        let transaction = record_approved(transaction, removed.herds.clone(), &[], &caller.name, &action, "").map_err(status)?;
         if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(removed)) } else { Err(at_the_same_time()) }
     }
 }

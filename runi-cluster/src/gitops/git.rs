@@ -27,6 +27,8 @@ const TIME: Duration = Duration::from_secs(300);
 const MAX_OUTPUT: u64 = 1 << 20;
 /// How many names of authors are kept, and the greatest length of each text.
 const MAX_TEXT: usize = 500;
+/// The authors of how many commits are read.
+const MAX_COMMITS: usize = 10_000;
 /// What git gets of the environment of the member.
 const INHERITED: &[&str] =
     &["PATH", "SYSTEMROOT", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY", "GIT_SSL_CAINFO", "GIT_SSL_CAPATH"];
@@ -127,13 +129,16 @@ impl<'a> Remote<'a> {
         self.git(&["merge-base", "--is-ancestor", commit, head]).await.is_ok()
     }
 
-    /// The names that the accounts of the authors may have: each address, and its part before `@`. Without `since`, only the last commit counts.
-    pub(super) async fn authors(&self, head: &str, since: Option<&str>) -> Result<Vec<String>, String> {
-        let range = since.map_or_else(|| "--max-count=1".to_owned(), |since| format!("^{since}"));
-        let listed = self.git(&["log", "--no-merges", "--format=%ae", &range, head, "--"]).await?;
-        let names = listed.lines().flat_map(|address| [address, address.split('@').next().unwrap_or_default()]);
-        let names: BTreeSet<&str> = names.filter(|name| crate::api::is_name(name)).collect();
-        Ok(names.into_iter().take(MAX_TEXT).map(str::to_owned).collect())
+    /// The names that the accounts of the authors after `since` may have. If the history does not have this commit, all of it counts.
+    pub(super) async fn authors(&self, head: &str, since: &str) -> Result<Vec<String>, String> {
+        let (most, range) = (format!("--max-count={MAX_COMMITS}"), format!("{since}..{head}"));
+        // Whoever builds an artifact can name anything as its commit.
+        let is_known = since.len() == 40 && since.bytes().all(|byte| byte.is_ascii_hexdigit()) && self.contains(head, since).await;
+        let listed = self.git(&["log", "--no-merges", "--format=%ae", &most, if is_known { &range } else { head }, "--"]).await?;
+        // The newest ones come first.
+        let mut seen = BTreeSet::new();
+        let names = listed.lines().flat_map(names).filter(|name| crate::api::is_name(name) && seen.insert(*name));
+        Ok(names.take(MAX_TEXT).map(str::to_owned).collect())
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -192,6 +197,13 @@ impl<'a> Remote<'a> {
         }
         reason.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect()
     }
+}
+
+/// An address, its part before `@`, and this without the number that GitHub puts in front.
+fn names(address: &str) -> [&str; 3] {
+    let local = address.split('@').next().unwrap_or_default();
+    let numbered = local.split_once('+').filter(|(number, _)| number.bytes().all(|byte| byte.is_ascii_digit()));
+    [address, local, numbered.map_or(local, |(_, name)| name)]
 }
 
 /// Ends the programs that git has started, unless git has ended by itself.

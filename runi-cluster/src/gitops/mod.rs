@@ -27,8 +27,9 @@ pub type Build = Box<dyn Fn(PathBuf, Vec<String>) -> BoxFuture<'static, Result<V
 
 /// The time between two looks at the list of repositories.
 const ROUND: Duration = Duration::from_millis(250);
-/// How long a task waits after the cluster could not store its result.
+/// How long a task waits after the cluster could not store its result, at first and at most.
 const PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// What the tasks share.
 struct Follower {
@@ -92,9 +93,12 @@ pub(crate) async fn follow(cluster: Cluster, directory: PathBuf, build: Build) {
             if looks.get(&repository.id).is_none_or(|last| is_due(&barn, &repository, last)) {
                 let (follower, key) = (Arc::clone(&follower), repository_key(&repository.workspace, &repository.environment));
                 let task = tokio::spawn(async move {
-                    if let Err(error) = follower.sync(&key).await {
+                    // What has made this look due, such as an approval, does not come again.
+                    let mut pause = PAUSE;
+                    while let Err(error) = follower.sync(&key).await {
                         tracing::debug!(error = error.message(), key, "the branch is tried again");
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(pause).await;
+                        pause = LONGEST_PAUSE.min(pause * 2);
                     }
                 });
                 looks.insert(repository.id, Look { task, started: Instant::now(), revision });

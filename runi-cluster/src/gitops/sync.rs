@@ -6,7 +6,7 @@ use crate::access::Caller;
 use crate::api::{Applied, ClusterService, Origin, STALE};
 use crate::barn::Transaction;
 use crate::cluster::status;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, Fetched};
 use crate::records::{deployment_key, json, repository_key};
 use bytes::Bytes;
 use prost::Message;
@@ -18,8 +18,6 @@ use tonic::{Code, Request, Status};
 
 /// The greatest length of a reason, in characters.
 const MAX_REASON: usize = 4096;
-/// The file with the artifact that runs, below the directory of a build.
-const RUNNING: &str = "running.tar";
 
 fn set(progress: &mut Progress, state: State, reason: &str) {
     progress.set_state(state);
@@ -29,6 +27,11 @@ fn set(progress: &mut Progress, state: State, reason: &str) {
 /// The command that asks for another look.
 fn sync_command(repository: &Repository) -> String {
     format!("runi gitops sync --workspace '{}' --env {}", repository.workspace, repository.environment)
+}
+
+fn diverge(repository: &Repository, progress: &mut Progress) {
+    let reason = format!("somebody has applied another version; the next commit replaces it, or `{}`", sync_command(repository));
+    set(progress, State::Diverged, &reason);
 }
 
 impl Follower {
@@ -80,14 +83,11 @@ impl Follower {
             _ => remote.head().await,
         };
         let Some(head) = reached(head, progress) else { return Ok(()) };
-        let running = json::<Deployment>(&cluster.barn, &deployment_key(&repository.workspace, &repository.environment)).map_err(status)?;
-        let running = running.map(|(deployment, _)| deployment.artifact).unwrap_or_default();
+        let running = self.running(repository)?;
         if head == progress.head && !is_asked && progress.state() != State::Waiting {
             // A rollback has to last until somebody has mended the branch.
             if progress.state() == State::Applied && running != progress.deployed {
-                let reason =
-                    format!("somebody has applied another version; the next commit replaces it, or `{}`", sync_command(repository));
-                set(progress, State::Diverged, &reason);
+                diverge(repository, progress);
             }
             return Ok(());
         }
@@ -107,10 +107,18 @@ impl Follower {
                 set(progress, State::Rewritten, &reason);
                 return Ok(());
             }
-            progress.authors = remote.authors(&head, follows.then_some(&progress.applied)).await.map_err(Status::internal)?;
+            // After a rollback, the commits up to `applied` are new again.
+            let since = cluster.stored_artifact(&progress.deployed).map_err(status)?.map(|stored| stored.commit).unwrap_or_default();
+            progress.authors = remote.authors(&head, &since).await.map_err(Status::internal)?;
             progress.artifact = self.build(repository, progress, directory.path()).await?;
         }
         self.apply(repository, progress).await
+    }
+
+    /// The digest of the artifact that runs. Empty if there is none.
+    fn running(&self, repository: &Repository) -> Result<String, Status> {
+        let key = deployment_key(&repository.workspace, &repository.environment);
+        Ok(json::<Deployment>(&self.cluster.barn, &key).map_err(status)?.map(|(deployment, _)| deployment.artifact).unwrap_or_default())
     }
 
     /// What the account of a repository may do at the moment.
@@ -125,9 +133,11 @@ impl Follower {
         let account = self.account(repository)?;
         let mut arguments = vec!["gitops".to_owned(), "build".to_owned(), progress.head.clone(), format!("--url={url}")];
         arguments.extend([format!("--path={}", repository.directory), format!("--workspace={workspace}"), format!("--env={environment}")]);
-        if let Some(archive) = self.cluster.archive(&progress.deployed).map_err(status)? {
-            tokio::fs::write(directory.join(RUNNING), archive).await?;
-            arguments.push(format!("--running={RUNNING}"));
+        for (name, digest) in [("running", &progress.deployed), ("accepted", &progress.accepted)] {
+            if let Some(archive) = self.cluster.archive(digest).map_err(status)? {
+                tokio::fs::write(directory.join(format!("{name}.tar")), archive).await?;
+                arguments.push(format!("--{name}={name}.tar"));
+            }
         }
         let build = self.build.lock().await;
         let output = Bytes::from(build(directory.to_owned(), arguments).await.map_err(Status::failed_precondition)?);
@@ -149,6 +159,12 @@ impl Follower {
         if plan.workspace != repository.workspace {
             return Err(Status::permission_denied(format!("the artifact is not that of `{}`", repository.workspace)));
         }
+        // A rollback during the build has to last, and the slice has compared the commit with another version. Later, the plan is stale.
+        let running = self.running(repository)?;
+        if running != progress.deployed && !plan.actions.is_empty() {
+            diverge(repository, progress);
+            return Ok(());
+        }
         let name = |action: &Action| {
             if action.scenario.is_empty() { format!("the herd `{}`", action.herd) } else { format!("`{}`", action.scenario) }
         };
@@ -158,14 +174,15 @@ impl Follower {
             set(progress, State::Removes, &format!("if this is right, use `{next}`: the commit removes {}", removed.join(", ")));
             return Ok(());
         }
-        let mut applied = Progress { applied: progress.head.clone(), authors: Vec::new(), ..progress.clone() };
+        let (head, accepted) = (progress.head.clone(), plan.artifact.clone());
+        let mut applied = Progress { applied: head, accepted, deployed: running, authors: Vec::new(), ..progress.clone() };
         set(&mut applied, State::Applied, "");
         if !plan.actions.is_empty() {
             applied.deployed.clone_from(&plan.artifact);
             // One transaction applies the commit and says so. So no leader applies it again.
             let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
-            let phrase = format!(" from the commit {} of {}", progress.head, repository.url);
-            let origin = Origin { transaction, authors: progress.authors.clone(), phrase, ..Origin::default() };
+            let fetched = Some(Fetched { url: repository.url.clone(), commit: progress.head.clone() });
+            let origin = Origin { transaction, authors: progress.authors.clone(), fetched, ..Origin::default() };
             if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
                 set(progress, State::Waiting, &reason);
                 return Ok(());

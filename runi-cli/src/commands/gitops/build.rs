@@ -36,6 +36,9 @@ pub(crate) struct BuildArgs {
     /// Archive of the artifact that the cluster runs
     #[arg(long)]
     pub running: Option<PathBuf>,
+    /// Archive of the artifact of the commit that was applied last
+    #[arg(long)]
+    pub accepted: Option<PathBuf>,
 }
 
 pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -67,7 +70,8 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         return Err(CommandError::problems(message));
     }
     if let Some(running) = &args.running {
-        check_changes(&Artifact::open(&Reference::newest(global.directory().join(running)))?, &artifact, shell)?;
+        let open = |path: &PathBuf| Artifact::open(&Reference::newest(global.directory().join(path)));
+        check_changes(&open(running)?, args.accepted.as_ref().map(open).transpose()?.as_ref(), &artifact, shell)?;
     }
     let key = SigningKey::generate();
     let (public, signer) = (key.public().to_base64(), Signer::Key(key));
@@ -80,13 +84,13 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
     Ok(Exit::Ok)
 }
 
-/// Refuses what `runi diff` denies, if the policy of either version demands this. So a commit cannot switch it off for itself.
-fn check_changes(running: &Artifact, artifact: &Artifact, shell: &Shell) -> Result<(), CommandError> {
+/// Refuses what `runi diff` denies, if the policy of one of these versions demands this. So a commit cannot switch it off for itself.
+fn check_changes(running: &Artifact, accepted: Option<&Artifact>, artifact: &Artifact, shell: &Shell) -> Result<(), CommandError> {
     let demands = |artifact: &Artifact| -> Result<bool, CommandError> {
         let text = artifact.files()?.remove(manifest::FILE).unwrap_or_default();
         Ok(manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest.policy.require.contains(&Requirement::Changes))
     };
-    if !demands(running)? && !demands(artifact)? {
+    if !demands(running)? && !demands(artifact)? && !accepted.map_or(Ok(false), demands)? {
         return Ok(());
     }
     let diff = compare(running, artifact)?;

@@ -58,10 +58,12 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect("bob", root, &["approve"], 0, "0 changes");
     propose(&["rollback"]);
     let until = super::overrides::in_seconds(3600);
-    let set = ["config", "set", "ours.memory", "600MiB", "--until", &until];
+    let set = ["config", "set", "ours.memory", "600MiB", "--until", &until, "--reason", "x\", approved by cy"];
     cluster.expect("bob", root, &["approve", &propose(&set)], 0, "`ours.memory` = `600MiB`");
     cluster.expect("olga", root, &set, 0, "Set");
     cluster.expect("bob", root, &["audit", "--herd", "team"], 0, "of `team` in `dev`, approved by bob");
+    let record = format!("approved by bob: `ours.memory` = `600MiB` until {until}, with the reason \"x\\\", approved by cy\"");
+    cluster.says(root, &["audit"], 0, &record);
 
     let export = |options: &[&str]| -> Value {
         serde_json::from_str(&cluster.text(root, &[&["evidence", "--framework", "soc2", "--format", "json"], options].concat())).unwrap()
@@ -72,6 +74,7 @@ fn a_change_needs_the_approval_of_somebody_else() {
     let (all, earlier) = (export(&[]), export(&["--until", "2020-01-01"]));
     for (topic, part) in [
         ("releases", "\"olga\",\"bob for team\""),
+        ("releases", "\"claimed: "),
         ("approvals", &format!("\"bob\",\"approved the change {second}")),
         ("refusals", "somebody else has to approve it"),
         ("tests", "0 passed"),
@@ -110,6 +113,11 @@ fn each_herd_of_a_change_has_its_own_approvals() {
     cluster.says(root, &["apply"], 1, "approvals: the herd `other` has 1 of 2;");
     cluster.expect("bob", root, &["approve", &id], 0, "");
     cluster.says(root, &["apply"], 0, "Started");
+
+    let sink = "@sink(type=csv, path=\"out/ours.csv\"";
+    space.replace("features/all.dsl", sink, &format!("@schedule(\"0 6 * * *\")\n  {sink}"));
+    cluster.says(root, &["apply"], 1, "the herd `team` has 0 of 1");
+    cluster.expect("bob", root, &["approve"], 0, "changes the schedule of `ours`");
 }
 
 #[test]

@@ -116,7 +116,6 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     let roles =
         "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@a\", \"@bob\"], can = [\"approve\"] }";
     space.write("herds/team.herd", format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"));
-    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n");
     space.write("contracts/row.contract", "Contract: Row\n  @version(1.0.0)\n  id  int64\n  name  string\n");
     let space = space.committed();
     let root = space.root();
@@ -128,6 +127,10 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     assert!(!cluster.run_as("eve", root, &["gitops", "list"]).1.contains("team"));
     cluster.expect("eve", root, &["gitops", "sync"], 2, "follows no branch");
 
+    // This commit has an empty plan, and its policy counts nevertheless.
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n");
+    space.commit("a policy");
+    cluster.says(root, &["gitops", "sync"], 0, "Applied");
     space.replace("herds/team.herd", "required = 1", "required = 0");
     space.commit("no approvals");
     cluster.says(root, &["gitops", "sync"], 1, "`bot` has no role of the herd `team` that can `apply:herd`");
@@ -145,6 +148,23 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     cluster.expect("bob", root, &["approve", &id], 0, &head);
     cluster.wait_for(root, &["gitops", "list"], |text| text.contains(&format!("applied  {}", &head[..12])));
     assert_eq!(cluster.releases(root), 2);
+    let evidence = cluster.says(root, &["evidence", "--framework", "soc2", "--format", "json"], 0, "the branch, as bot");
+    assert!(evidence.contains(&format!("\"{head} of http://")), "{evidence}");
+
+    // After a rollback, the commit has its author again.
+    let rollback = || super::approvals::id(&cluster.run_as("bot", root, &["rollback"]).1);
+    cluster.expect("bob", root, &["approve", &rollback()], 0, "");
+    cluster.expect("bot", root, &["rollback"], 0, "");
+    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    cluster.expect("a", root, &["approve", &id], 1, "somebody else has to approve it");
+
+    // The branch and its account do not replace each other's proposals.
+    space.replace(FEATURE, "out/new.csv", "out/newer.csv");
+    git(root, &["commit", "-q", "-a", "-m", "from GitHub", "--author", "Bob <123+bob@users.noreply.github.com>"]);
+    let own = rollback();
+    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    cluster.expect("bob", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect("bob", root, &["approve", &own], 0, "has 1 of 1");
 }
 
 #[test]

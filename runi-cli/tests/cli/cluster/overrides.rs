@@ -29,8 +29,10 @@ fn an_override_reaches_the_runs_until_it_ends() {
         space.text("out/ours.csv")
     };
 
-    set("dev", "least", "many", 2, "which has the type `int64`");
-    set("dev", "lest", "2", 2, "the workspace has `least`, `place`, `result`");
+    cluster.says(root, &["config", "set", "least", "many", "--until", &until], 2, "which has the type `int64`");
+    cluster.says(root, &["config", "set", "lest", "2", "--until", &until], 2, "the workspace has `least`, `place`, `result`");
+    set("dev", "lest", "2", 2, "only those with a role in all of its herds see the reason");
+    set("rita", "lest", "2", 1, "`apply:scenarios`");
     set("dev", "least", "1", 1, "changes no scenario");
     set("dev", "ours.memory", "2GiB", 1, "more than the 1024 MiB");
     set("dev", "ours.memory", "1", 2, "from `64MiB` on");
@@ -47,7 +49,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
     cluster.says(root, &["why", "ours"], 0, "gets `least` = `6` until");
     cluster.says(root, &["runs", "--cluster", "--format", "json"], 0, &(700 << 20).to_string());
     cluster.says(root, &["plan"], 0, &format!("* `place` = `spare` until {until}  (set by `dev`)"));
-    cluster.says(root, &["audit"], 0, "`dev` set `least` = `6` until");
+    cluster.says(root, &["audit"], 0, "`dev` set an override for `team` in `dev`: `least` = `6` until");
     assert!(!cluster.run_as("ada", root, &["config", "list"]).1.contains("least"));
 
     space.replace("features/all.dsl", "${place}/rows.csv", "data/rows.csv");
@@ -63,4 +65,39 @@ fn an_override_reaches_the_runs_until_it_ends() {
     assert!([2, 10, 60].into_iter().any(ends_in));
     cluster.wait_for(root, &["config", "list"], |text| !text.contains("place"));
     assert_eq!(rows(), "id\n1\n");
+}
+
+#[test]
+fn a_backfill_gets_overrides_and_each_part_of_them_is_checked() {
+    let space = super::placement::team(&[("writer", "memory=500MiB")]);
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[vars]\na = \"one\"\nb = \"one\"\n");
+    space.replace("features/all.dsl", "out/writer.csv", "out/${a}/${b}.csv");
+    let more = r#"Feature: More
+
+@herd(team)
+Scenario: reader
+  @source(type=csv, path="out/one/two.csv", contract=Row) as rows
+  @sink(type=csv, path="out/read.csv", contract=Row)
+
+@herd(team)
+Scenario: daily
+  @source(type=csv, path="data/${start}.csv", contract=Row) as rows
+  @interval(day)
+  @sink(type=csv, path="out/days-${a}/${start}.csv", contract=Row)
+"#;
+    space.write("features/more.dsl", more);
+    ["out/one/two.csv", "data/2020-01-01.csv", "data/2020-01-02.csv"].iter().for_each(|path| space.write(path, "id\n7\n"));
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply"]);
+    let (until, later) = (in_seconds(3600), in_seconds(7200));
+    cluster.text(root, &["config", "set", "a", "two", "--until", &until]);
+    cluster.text(root, &["trigger", "daily", "--start", "2020-01-01", "--end", "2020-01-02", "--wait"]);
+    assert_eq!(space.text("out/days-two/2020-01-01.csv"), "id\n7\n");
+
+    // With `b` alone, `reader` would read from `writer`.
+    cluster.says(root, &["config", "set", "b", "two", "--until", &later], 1, "a run could get only `b`");
+    cluster.text(root, &["config", "set", "b", "two", "--until", &until]);
+    cluster.says(root, &["config", "unset", "a"], 1, "a run could get only `b`");
+    ["b", "a"].iter().for_each(|name| drop(cluster.text(root, &["config", "unset", name])));
 }
