@@ -53,10 +53,12 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         Err(reason) => Err(reason.clone()),
     };
     let mut end = executed.unwrap_or_else(End::failed);
+    let mut lost_agent = String::new();
     if end.has_lost_a_step
         && let Some(loss) = steps.lost().await
     {
         (end.cause, end.reason, end.is_lost) = (loss.cause, loss.reason, loss.cause == Cause::Lost);
+        lost_agent = loss.agent.unwrap_or_default();
     }
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
     let usage = Usage { duration_ms: end.duration.as_millis() as u64, cause: end.cause.as_str().to_owned(), slices, ..Usage::default() };
@@ -71,6 +73,7 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         record: end.record,
         examples: end.examples,
         is_lost: end.is_lost,
+        lost_agent,
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
@@ -116,7 +119,8 @@ async fn execute(
     for (number, (step, socket, limits)) in steps.sockets().enumerate() {
         let path = format!("/run/step-{number}.sock");
         slice.mounts.push(shown(socket, &path));
-        slice.steps.entry(step.clone()).or_default().push(StepSocket { path: path.into(), memory: engine_memory(limits) });
+        let socket = StepSocket { path: path.into(), memory: engine_memory(limits), cores: limits.cpu_milli.div_ceil(1000) };
+        slice.steps.entry(step.clone()).or_default().push(socket);
     }
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());

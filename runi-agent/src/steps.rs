@@ -43,6 +43,8 @@ pub(crate) struct Loss {
     pub reason: String,
     /// [`Cause::Lost`] if the agent of the slice is lost. Then the step has done nothing wrong.
     pub cause: Cause,
+    /// The other agent that had the slice, if it is known.
+    pub agent: Option<String>,
 }
 
 impl Step {
@@ -140,13 +142,13 @@ impl Steps {
         })
     }
 
-    /// Why the slice of a step has ended early. `None` if all are still there.
+    /// Why the slice of a step has ended early. `None` if all are still there, and the network cannot be the cause.
     pub(crate) async fn lost(&mut self) -> Option<Loss> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < NOTICE {
             for step in &mut self.here {
                 if let Some((cause, why)) = step.failure().await {
-                    return Some(Loss { reason: format!("its step `{}` has failed: {why}", step.name), cause });
+                    return Some(Loss { reason: format!("its step `{}` has failed: {why}", step.name), cause, agent: None });
                 }
             }
             if let Some(loss) = self.elsewhere.iter().find_map(Remote::loss) {
@@ -154,10 +156,12 @@ impl Steps {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        None
+        // A firewall can reset a connection with rows, and leave the one that holds the executor.
+        let reason = "a connection to an executor on another agent is broken".to_owned();
+        (!self.elsewhere.is_empty()).then_some(Loss { reason, cause: Cause::Lost, agent: None })
     }
 
-    /// Ends all slices, and removes what they had. Returns what those on this machine have used.
+    /// Ends all slices, and removes what they had. Returns what they have used, except for those on lost agents.
     pub(crate) async fn stop(self) -> Vec<SliceUsage> {
         let here: Vec<_> = self.here.into_iter().map(Step::stop).collect();
         let elsewhere: Vec<_> = self.elsewhere.into_iter().map(Remote::stop).collect();
@@ -166,7 +170,7 @@ impl Steps {
             used.push(stopped.await);
         }
         for stopped in elsewhere {
-            stopped.await;
+            used.extend(stopped.await);
         }
         used
     }

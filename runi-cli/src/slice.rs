@@ -55,7 +55,11 @@ mod step {
 
     pub(super) fn reach(socket: &StepSocket) -> StepSlice {
         let path = socket.path.clone();
-        StepSlice { connect: Arc::new(move || UnixStream::connect(&path)), memory_limit: socket.memory.try_into().unwrap_or(usize::MAX) }
+        StepSlice {
+            connect: Arc::new(move || UnixStream::connect(&path)),
+            memory_limit: socket.memory.try_into().unwrap_or(usize::MAX),
+            workers: socket.cores.try_into().ok().filter(|cores| *cores > 0),
+        }
     }
 
     /// Answers the run until the agent ends the slice.

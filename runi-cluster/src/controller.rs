@@ -121,6 +121,14 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
                     let why = format!("the agent `{}` did not get it", run.agent);
                     lose(&mut run, &why);
                     cluster.save(&run, revision).await?;
+                } else if let Some(host) = removed_host(cluster, &run)? {
+                    // The agent of the run would go on sending rows to it, and would trust its answers.
+                    let (agent, attempt) = (run.agent.clone(), Attempt { run: run.id.clone(), number: run.attempt });
+                    lose(&mut run, &format!("the machine `{host}` with an executor was removed"));
+                    if cluster.save(&run, revision).await? {
+                        cluster.agents.forget(&agent, &attempt);
+                        cluster.agents.send(&agent, Order { order: Some(order::Order::Cancel(attempt)) });
+                    }
                 }
                 continue;
             }
@@ -225,6 +233,16 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
     started.into_iter().collect::<Result<(), _>>()?;
     let saved = stream::iter(explanations).map(|(run, revision)| async move { cluster.save(&run, revision).await.map(drop) });
     saved.buffer_unordered(AT_ONCE).try_collect::<()>().await
+}
+
+/// A machine that has an executor for the agent of a run, and does not belong to the cluster any more.
+fn removed_host(cluster: &Cluster, run: &Run) -> Result<Option<String>, BarnError> {
+    for executor in run.executors.iter().filter(|executor| executor.agent != run.agent) {
+        if cluster.barn.get(&format!("{MACHINES}{}", executor.agent))?.is_none() {
+            return Ok(Some(executor.agent.clone()));
+        }
+    }
+    Ok(None)
 }
 
 /// What the runs have come to whose outputs a run reads.

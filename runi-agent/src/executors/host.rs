@@ -1,11 +1,12 @@
 //! The side of the executor: starts it if the cluster has placed it here, and lets only the agent of its run connect to it.
 
 use super::sockets::connect;
+use super::strangers::Strangers;
 use super::{ExecutorId, Hello, Link, Sign, beat, bridge, in_time, receive, send};
 use crate::agent::{Agent, is_transient, lock};
 use crate::run::name;
 use crate::steps::{Step, executor_label};
-use runi_api::v1::{GetExecutorRequest, Run};
+use runi_api::v1::{GetExecutorRequest, Run, SliceUsage};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
@@ -14,10 +15,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{oneshot, watch};
 
-/// How many connections can be open whose callers are not known yet. Strangers must not use up the files of the agent.
-const UNKNOWN: usize = 256;
+/// How often the cluster is asked whether an executor still belongs here.
+const CONFIRMATION: Duration = Duration::from_secs(10);
 /// The time until something is tried again.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The maximum length of the reason why an executor has failed, in characters.
@@ -54,26 +55,32 @@ impl Hosted {
 
 /// Answers other agents until the process ends.
 pub(crate) async fn host(agent: Arc<Agent>, listener: TcpListener) {
-    let unknown = Arc::new(Semaphore::new(UNKNOWN));
-    while let Ok(permit) = Arc::clone(&unknown).acquire_owned().await {
+    let mut strangers = Strangers::default();
+    loop {
         // The process may have no files left for a moment.
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, from)) = listener.accept().await else {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
-        let agent = Arc::clone(&agent);
+        let (agent, evicted) = (Arc::clone(&agent), strangers.admit(from.ip()));
         tokio::spawn(async move {
-            if let Err(error) = answer(&agent, stream, permit).await {
+            if let Err(error) = answer(&agent, stream, evicted).await {
                 tracing::debug!(%error, "a connection of another agent has ended");
             }
         });
     }
 }
 
-async fn answer(agent: &Agent, stream: TcpStream, unknown: OwnedSemaphorePermit) -> io::Result<()> {
-    let (mut link, caller) = in_time(agent.members.accept_agent(stream)).await?;
-    let hello = receive(&mut link).await?;
-    drop(unknown);
+async fn answer(agent: &Agent, stream: TcpStream, evicted: oneshot::Receiver<()>) -> io::Result<()> {
+    let greeting = async {
+        let (mut link, caller) = in_time(agent.members.accept_agent(stream)).await?;
+        let hello: Hello = receive(&mut link).await?;
+        Ok::<_, io::Error>((link, caller, hello))
+    };
+    let (mut link, caller, hello) = tokio::select! {
+        greeted = greeting => greeted?,
+        _ = evicted => return Err(io::Error::other("too many callers have not said who they are")),
+    };
     match hello {
         Hello::Hold { executor, version } => {
             let run = in_time(placed(agent, &executor, &caller)).await?;
@@ -115,6 +122,16 @@ async fn placed(agent: &Agent, executor: &ExecutorId, caller: &str) -> io::Resul
     }
 }
 
+/// Ends when the cluster says that the executor does not belong here any more. While the cluster cannot be reached, runs go on.
+async fn withdrawn(agent: &Agent, executor: &ExecutorId, caller: &str) {
+    loop {
+        tokio::time::sleep(CONFIRMATION).await;
+        if in_time(placed(agent, executor, caller)).await.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+            return;
+        }
+    }
+}
+
 /// The cluster has reserved room for one slice, however often the caller asks.
 async fn hold_once(agent: &Agent, run: &Run, executor: ExecutorId, caller: String, link: &mut Box<dyn Link>) -> Result<(), String> {
     match lock(&agent.hosted.executors).entry(executor.clone()) {
@@ -129,21 +146,23 @@ async fn hold_once(agent: &Agent, run: &Run, executor: ExecutorId, caller: Strin
     held
 }
 
-/// Keeps an executor as long as the caller is there. An error says why it has failed.
+/// Keeps an executor as long as the caller is there and has the run. An error says why it has failed.
 async fn hold(agent: &Agent, run: &Run, id: &ExecutorId, caller: String, link: &mut Box<dyn Link>, mark: &Path) -> Result<(), String> {
     let executor = run.executors.get(id.number as usize).ok_or("the run has no such executor")?;
     std::fs::write(mark, "").map_err(|error| format!("cannot write `{}`: {error}", mark.display()))?;
     let mut step = Step::start(agent, run, &executor_label(id.number), &executor.step, executor.limits.unwrap_or_default()).await?;
     let (_open, is_open) = watch::channel(());
-    lock(&agent.hosted.executors).insert(id.clone(), Some(Door { holder: caller, socket: step.socket.clone(), is_open }));
+    lock(&agent.hosted.executors).insert(id.clone(), Some(Door { holder: caller.clone(), socket: step.socket.clone(), is_open }));
     let ((mut from, mut to), mut stopping) = (tokio::io::split(link), agent.hosted.stopping.subscribe());
     tokio::select! {
         () = step.wait() => {}
         () = beat(&mut to) => {}
+        () = withdrawn(agent, id, &caller) => {}
         () = async { while receive::<Sign>(&mut from).await.is_ok() {} } => {}
         _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
     }
     let failure = step.failure().await;
-    step.stop().await;
+    let SliceUsage { cpu_ms, throttled_ms, peak_memory, .. } = step.stop().await;
+    let _ = in_time(send(&mut to, &Sign::Used { cpu_ms, throttled_ms, peak_memory })).await;
     failure.map_or(Ok(()), |(_, reason)| Err(reason))
 }

@@ -10,6 +10,7 @@
 
 mod host;
 mod remote;
+mod strangers;
 
 pub(crate) use host::{Hosted, host};
 pub(crate) use remote::Remote;
@@ -20,8 +21,8 @@ use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
-/// After this time without a message, the other agent counts as lost. It is shorter than the cluster waits for an agent, so the executors of a lost
-/// run are gone before their room is given away.
+/// After this time without a message, the other agent counts as lost. It is shorter than the cluster waits for an agent, so the executors of a dead
+/// agent are gone before their room is given away.
 const SILENCE: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The size of the pieces in which rows are passed on, in bytes.
@@ -57,6 +58,12 @@ enum Hello {
 enum Sign {
     /// The first one says that the executor takes rows.
     Alive,
+    /// What the executor has used, once it has ended. It comes before the reason of a failure.
+    Used {
+        cpu_ms: u64,
+        throttled_ms: u64,
+        peak_memory: u64,
+    },
     Failed(String),
 }
 

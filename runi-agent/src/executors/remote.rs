@@ -5,10 +5,11 @@ use super::{ExecutorId, Hello, Link, Sign, beat, bridge, in_time, receive, send}
 use crate::agent::Agent;
 use crate::run::socket_path;
 use crate::steps::{Loss, executor_label};
-use runi_api::v1::{Executor, Peer, Resources, Run};
+use runi_api::v1::{Executor, Peer, Resources, Run, SliceUsage};
 use runi_telemetry::Cause;
 use std::io;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -22,7 +23,7 @@ pub(crate) struct Remote {
     loss: Arc<OnceLock<Loss>>,
     /// The executor ends when this is dropped.
     needed: oneshot::Sender<()>,
-    holding: JoinHandle<()>,
+    holding: JoinHandle<Option<SliceUsage>>,
 }
 
 struct Holder {
@@ -41,8 +42,11 @@ impl Remote {
         let ((needed, not_needed), loss) = (oneshot::channel(), Arc::new(OnceLock::new()));
         let (Executor { step, agent: host, .. }, found) = (executor.clone(), Arc::clone(&loss));
         let holding = tokio::spawn(async move {
-            let (reason, cause) = match holder.hold(listener, not_needed).await {
-                Ok(None) => return,
+            let mut used = None;
+            let held = holder.hold(listener, not_needed, &mut used).await;
+            let used = used.map(|used| SliceUsage { step: step.clone(), ..used });
+            let (reason, cause) = match held {
+                Ok(None) => return used,
                 Ok(Some(why)) => (format!("an executor of its step `{step}` has failed on `{host}`: {why}"), Cause::Error),
                 Err(error) => {
                     let why = if error.kind() == io::ErrorKind::UnexpectedEof {
@@ -56,7 +60,8 @@ impl Remote {
                     )
                 }
             };
-            let _ = found.set(Loss { reason, cause });
+            let _ = found.set(Loss { reason, cause, agent: Some(host) });
+            used
         });
         Ok(Self { step: executor.step.clone(), limits: executor.limits.unwrap_or_default(), socket, loss, needed, holding })
     }
@@ -65,39 +70,55 @@ impl Remote {
         self.loss.get().cloned()
     }
 
-    /// Ends the executor at once. The result waits until its agent has removed it, or is lost.
-    pub(crate) fn stop(self) -> impl Future<Output = ()> {
+    /// Ends the executor at once. The result waits until its agent has removed it, or is lost, and says what it has used.
+    pub(crate) fn stop(self) -> impl Future<Output = Option<SliceUsage>> {
         let Self { socket, needed, holding, .. } = self;
         drop(needed);
         async move {
-            let _ = holding.await;
+            let used = holding.await.ok().flatten();
             let _ = std::fs::remove_file(socket);
+            used
         }
     }
 }
 
 impl Holder {
     /// Returns why the executor has failed, if it has. An error says why its agent is lost. All connections of the run end with it.
-    async fn hold(self: &Arc<Self>, listener: Listener, not_needed: oneshot::Receiver<()>) -> io::Result<Option<String>> {
-        let mut link = self.call(&Hello::Hold { executor: self.executor.clone(), version: env!("CARGO_PKG_VERSION").to_owned() }).await?;
-        if let Sign::Failed(why) = receive(&mut link).await? {
+    async fn hold(
+        self: &Arc<Self>,
+        listener: Listener,
+        mut not_needed: oneshot::Receiver<()>,
+        used: &mut Option<SliceUsage>,
+    ) -> io::Result<Option<String>> {
+        let hello = Hello::Hold { executor: self.executor.clone(), version: env!("CARGO_PKG_VERSION").to_owned() };
+        let starting = async {
+            let mut link = self.call(&hello).await?;
+            let first: Sign = receive(&mut link).await?;
+            Ok::<_, io::Error>((link, first))
+        };
+        let (link, first) = tokio::select! {
+            started = starting => started?,
+            _ = &mut not_needed => return Ok(None),
+        };
+        if let Sign::Failed(why) = first {
             return Ok(Some(why));
         }
         let (mut from, mut to) = tokio::io::split(link);
+        let mut reading = pin!(failure(&mut from, used));
         // The other agent may have said why before it has closed the connection, so only reading decides.
         let beating = async {
             beat(&mut to).await;
             std::future::pending().await
         };
         tokio::select! {
-            why = failure(&mut from) => return why.map(Some),
+            why = &mut reading => return why.map(Some),
             error = self.pass_on(&listener) => return Err(error),
             () = beating => {}
             _ = not_needed => {}
         }
         let _ = in_time(async {
             to.shutdown().await?;
-            tokio::io::copy(&mut from, &mut tokio::io::sink()).await
+            reading.await
         })
         .await;
         Ok(None)
@@ -134,10 +155,15 @@ impl Holder {
     }
 }
 
-async fn failure(link: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
+/// Reads until the executor has failed, or the connection ends.
+async fn failure(link: &mut (impl AsyncRead + Unpin), used: &mut Option<SliceUsage>) -> io::Result<String> {
     loop {
-        if let Sign::Failed(why) = receive(link).await? {
-            return Ok(why);
+        match receive(link).await? {
+            Sign::Alive => {}
+            Sign::Used { cpu_ms, throttled_ms, peak_memory } => {
+                *used = Some(SliceUsage { step: String::new(), cpu_ms, throttled_ms, peak_memory })
+            }
+            Sign::Failed(why) => return Ok(why),
         }
     }
 }

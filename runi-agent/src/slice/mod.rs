@@ -76,6 +76,8 @@ pub struct StepSocket {
     pub path: PathBuf,
     /// What the engine may use there, in bytes.
     pub memory: u64,
+    /// The cores that it may use, rounded up.
+    pub cores: u64,
 }
 
 impl Drop for Slice {

@@ -146,7 +146,7 @@ impl api::agents_server::Agents for AgentsService {
 
     async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost } = request.into_inner();
+        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost, lost_agent } = request.into_inner();
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
@@ -173,6 +173,9 @@ impl api::agents_server::Agents for AgentsService {
             if was_stopped {
                 lose(&mut run, &format!("the agent `{name}` was stopped"));
             } else if is_lost {
+                if run.executors.iter().any(|executor| executor.agent == lost_agent) && !run.lost_agents.contains(&lost_agent) {
+                    run.lost_agents.push(lost_agent.clone());
+                }
                 lose(&mut run, &reason);
             } else {
                 change(&mut run, state, reason.clone());

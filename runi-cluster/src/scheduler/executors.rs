@@ -5,7 +5,11 @@ use std::cmp::Reverse;
 
 impl Load {
     pub(super) fn place_with_executors<'n>(&mut self, share: &Share, request: &Request, nodes: &'n [Node]) -> Result<Placement<'n>, Wait> {
-        let placed = share.arrange(request, nodes, &self.used).and_then(|positions| {
+        // An agent can name an address that others cannot reach. It must not use up all attempts while the others are large enough.
+        let trusted = |node: &Node| Node { is_reachable: node.is_reachable && !request.lost_agents.contains(&node.name), ..node.clone() };
+        let without_lost = (!request.lost_agents.is_empty()).then(|| nodes.iter().map(trusted).collect::<Vec<_>>());
+        let candidates = without_lost.as_deref().filter(|nodes| share.fits_when_idle(request, nodes)).unwrap_or(nodes);
+        let placed = share.arrange(request, candidates, &self.used).and_then(|positions| {
             let mut chosen = positions.iter().filter_map(|at| nodes.get(*at));
             let placement = Placement { agent: chosen.next()?, executors: chosen.collect() };
             self.count(request, positions.into_iter().map(Some));
@@ -48,13 +52,16 @@ impl Share {
         Some(positions)
     }
 
+    fn fits_when_idle(&self, request: &Request, nodes: &[Node]) -> bool {
+        self.arrange(request, nodes, &vec![Amount::default(); nodes.len()]).is_some()
+    }
+
     fn wait_for_executors(&self, request: &Request, nodes: &[Node]) -> Wait {
-        let fits_when_idle = |nodes: &[Node]| self.arrange(request, nodes, &vec![Amount::default(); nodes.len()]).is_some();
-        if fits_when_idle(nodes) {
+        if self.fits_when_idle(request, nodes) {
             return Wait::ForRuns("waits until there is room for the run and all of its executors at the same time".to_owned());
         }
         let all_reachable: Vec<Node> = nodes.iter().map(|node| Node { is_reachable: true, ..node.clone() }).collect();
-        Wait::ForMachines(if fits_when_idle(&all_reachable) {
+        Wait::ForMachines(if self.fits_when_idle(request, &all_reachable) {
             let is_usable = |node: &&Node| self.obstacle(&request.herd, Amount::default(), node, Amount::default()).is_none();
             let names = quoted(nodes.iter().filter(is_usable).filter(|node| !node.is_reachable).map(|node| &node.name), ", ");
             format!("waits for agents that accept executors: start {names} with `--executors HOST:PORT`")

@@ -80,12 +80,15 @@ pub(crate) struct Request {
     /// What each of its executors needs in addition.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub executors: Vec<Amount>,
+    /// The agents whose executors earlier attempts have lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_agents: Vec<String>,
 }
 
 impl Request {
     pub(crate) fn of(run: &Run) -> Self {
         let executors = run.executors.iter().map(|executor| Amount::of(executor.limits)).collect();
-        Self { run: run.id.clone(), herd: run.herd.clone(), needs: Amount::of(run.limits), executors }
+        Self { run: run.id.clone(), herd: run.herd.clone(), needs: Amount::of(run.limits), executors, lost_agents: run.lost_agents.clone() }
     }
 
     /// The run itself, and then its executors.

@@ -122,6 +122,18 @@ fn executors_go_to_different_agents_that_others_can_reach() {
 }
 
 #[test]
+fn executors_avoid_an_agent_that_the_run_has_lost_unless_they_need_it() {
+    let nodes = [node("a", "eu"), reachable("b"), reachable("c")];
+    let decide = |size| {
+        let run = Run { lost_agents: vec!["b".to_owned()], ..with_executors(size, "", &[""; 2]) };
+        outcome(Load::new(&nodes, [].iter(), [].iter()).place(&Request::of(&run), &nodes))
+    };
+    let small = decide(500);
+    assert!(small.starts_with("runs on `a`") && !small.contains("`b`"), "{small}");
+    assert_eq!(decide(4000), "runs on `a`, with executors on `b`, `c`");
+}
+
+#[test]
 fn a_run_gets_all_of_its_executors_or_nothing() {
     let nodes = [reachable("a"), reachable("b"), reachable("c")];
     let request = Request::of(&with_executors(3000, "", &[""; 2]));

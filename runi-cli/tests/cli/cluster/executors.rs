@@ -105,6 +105,8 @@ fn several_agents_give_the_rows_of_one_machine_also_if_one_is_lost() {
     cluster.text(root, &["trigger", "--wait"]);
     assert_eq!(space.text("out/rows.csv"), expected);
     assert!(cluster.text(root, &["why", "copy-rows"]).contains("runs on `one`, with executors on `three`, `two`\n"));
+    let run = ended(&cluster, root);
+    assert_eq!(run["usage"][0]["slices"].as_array().unwrap().iter().filter(|slice| slice["step"] == "Pairs").count(), 2, "{run}");
     remove_output();
 
     // A killed executor is a failure of the step.
@@ -127,6 +129,7 @@ fn several_agents_give_the_rows_of_one_machine_also_if_one_is_lost() {
     space.write("data/rows.csv", rows(100));
     cluster.kill("three");
     let run = ended(&cluster, root);
+    assert_eq!(run["lostAgents"], json!(["three"]));
     assert!(run["state"] == "SUCCEEDED" && run["executors"].as_array().unwrap().iter().all(|executor| executor["agent"] == "two"), "{run}");
     assert_eq!(space.text("out/rows.csv"), expected);
     assert!(cluster.text(root, &["why", "copy-rows"]).contains("the agent `three` with an executor of its step `Pairs` is lost"));
@@ -136,13 +139,19 @@ fn several_agents_give_the_rows_of_one_machine_also_if_one_is_lost() {
     eventually("the removal of the control groups", || (!control_groups().iter().any(is_of_run)).then_some(()));
     assert!(has_nothing_left(&cluster, "three"));
 
-    // Executors end with the agent of their run.
+    // A removed machine loses its executor, even if it does not end it.
     wait_for_all(&cluster);
     space.write("data/rows.csv", rows(60_000));
     cluster.text(root, &["trigger"]);
+    let [first, _] = AGENTS.map(|name| busy_executor(&cluster, name));
+    assert!(signal(cluster.process("three"), "STOP"));
+    cluster.text(root, &["cluster", "remove", "three"]);
+    cluster.wait_for(root, &["why", "copy-rows"], |why| why.contains("the machine `three` with an executor was removed"));
+    cluster.kill("three");
+    eventually("the end of the first attempt", || entries(Path::new(&format!("/proc/{first}/task"))).get(1).is_none().then_some(()));
+
+    // Executors end with the agent of their run.
     busy_executor(&cluster, "two");
     cluster.kill("one");
-    for name in AGENTS {
-        eventually("the end of the executors", || has_nothing_left(&cluster, name).then_some(()));
-    }
+    eventually("the end of the executors", || has_nothing_left(&cluster, "two").then_some(()));
 }

@@ -93,7 +93,8 @@ impl ExchangeExec {
         let (mut connections, mut outboxes, mut ends) = (Vec::new(), Vec::new(), Vec::new());
         for remote in remotes {
             let (query, plan, inputs) = (query.clone(), plan.clone(), order.clone());
-            let work = PartWork { query, plan, operator: self.operator, inputs, workers: *workers, batch_rows };
+            let workers = remote.slice.workers.unwrap_or(*workers);
+            let work = PartWork { query, plan, operator: self.operator, inputs, workers, batch_rows };
             let connection = Arc::new(remote.start(Work::Part(work), views).map_err(failed)?);
             connections.push(Closing(Arc::clone(&connection)));
             outboxes.push(start_sending(Arc::clone(&connection))?);

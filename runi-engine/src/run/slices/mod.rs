@@ -42,11 +42,13 @@ pub struct StepSlice {
     pub connect: Arc<dyn Fn() -> io::Result<Connection> + Send + Sync>,
     /// The memory in bytes that joins, sorts and aggregates can use there before they spill to disk.
     pub memory_limit: usize,
+    /// The number of threads that compute a `select` there. `None` means as many as the run has.
+    pub workers: Option<usize>,
 }
 
 impl fmt::Debug for StepSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StepSlice").field("memory_limit", &self.memory_limit).finish_non_exhaustive()
+        f.debug_struct("StepSlice").field("memory_limit", &self.memory_limit).field("workers", &self.workers).finish_non_exhaustive()
     }
 }
 

@@ -83,6 +83,7 @@ impl RemoteQuery {
         let Self { remote, query, inputs, schema, partitions, left_out } = self;
         let in_order = inputs.iter().filter_map(|(view, _)| views.remove(view));
         let (empty, views): (Vec<_>, Vec<_>) = in_order.map(|(schema, rows)| (RecordBatch::new_empty(schema), rows)).unzip();
+        let workers = remote.slice.workers.unwrap_or(workers);
         let connection = Arc::new(remote.start(Work::Query(QueryWork { query, inputs, workers, row_bytes, batch_rows }), &empty)?);
         let (results, receiver) = mpsc::channel(DEPTH);
         let shared = Arc::new((Mutex::new(receiver), Closing(Arc::clone(&connection))));

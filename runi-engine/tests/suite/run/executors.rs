@@ -139,3 +139,24 @@ fn nothing_is_published_if_one_executor_ends_early() {
         assert!(!fixture.root().join("out.jsonl").exists());
     }
 }
+
+#[test]
+fn a_slice_gets_its_own_number_of_threads() {
+    let fixture = shop("select buyer, count(*) as n from orders group by 1", 100);
+    let pipeline = &fixture.pipelines()[0];
+    for (executors, kind) in [(1, "Query"), (EXECUTORS, "Part")] {
+        let (received, tasks) = mpsc::channel();
+        let mut options = in_slices(&fixture, pipeline, move |mut to_run| {
+            let mut length = [0; 8];
+            to_run.read_exact(&mut length).unwrap();
+            let task: serde_json::Value = serde_json::from_reader(to_run.take(u64::from_le_bytes(length))).unwrap();
+            let _ = received.send(task);
+        });
+        for slices in options.slices.values_mut() {
+            slices[0].workers = Some(5);
+            *slices = vec![slices[0].clone(); executors];
+        }
+        assert!(run(pipeline, &RunOptions { workers: Some(1), ..options }).error.is_some());
+        assert_eq!(tasks.recv().unwrap()["work"][kind]["workers"], 5);
+    }
+}

@@ -17,7 +17,7 @@ pub(super) fn in_slices(fixture: &Fixture, pipeline: &Pipeline, serve: impl Fn(C
         std::thread::Builder::new().stack_size(64 << 20).spawn(move || serve(other))?;
         Ok(own)
     };
-    let slice = StepSlice { connect: Arc::new(connect), memory_limit: 1 << 30 };
+    let slice = StepSlice { connect: Arc::new(connect), memory_limit: 1 << 30, workers: None };
     let steps = pipeline.nodes.iter().filter(|node| !matches!(node.kind, NodeKind::Source(_)));
     RunOptions { slices: steps.map(|node| (node.name.clone(), vec![slice.clone()])).collect(), ..RunOptions::new(fixture.root()) }
 }
