@@ -12,27 +12,47 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone)]
 pub(super) struct Need {
     pub request: Request,
-    herd: Option<Herd>,
+    pub herd: Option<Herd>,
 }
 
 impl Need {
-    /// Why a machine could not take the run, even if it had no others.
-    pub(super) fn obstacle(&self, node: &Node) -> Option<String> {
-        let nodes = [Node { is_drained: false, ..node.clone() }];
-        let mut load = Load::new(&nodes, self.herd.iter(), [].iter());
-        let verdict = load.verdicts(&self.request, &nodes).pop().map(|(_, verdict)| verdict);
-        verdict.filter(|_| load.place(&self.request, &nodes).is_err())
+    /// What a machine needs to take any one part of the run: the run itself, or one of its executors.
+    pub(super) fn largest(&self) -> Amount {
+        self.request.executors.iter().fold(self.request.needs, |most, part| Amount(most.0.max(part.0), most.1.max(part.1)))
+    }
+
+    /// Why machines like this one could not take the run, even if they had no others. At most `max` of them would join the `own` ones.
+    pub(super) fn obstacle(&self, node: &Node, own: &[Node], max: usize) -> Option<String> {
+        let load = |nodes: &[Node]| Load::new(nodes, self.herd.iter(), [].iter());
+        let part = Request { needs: self.largest(), executors: Vec::new(), ..self.request.clone() };
+        let node = Node { is_drained: false, ..node.clone() };
+        let alone = std::slice::from_ref(&node);
+        if load(alone).place(&part, alone).is_err() {
+            return load(alone).verdicts(&part, alone).pop().map(|(_, verdict)| verdict);
+        }
+        let fits = |nodes: &[Node]| load(nodes).place(&self.request, nodes).is_ok();
+        if fits(alone) {
+            return None;
+        }
+        if !node.is_reachable {
+            return Some("has no room for all executors, and was started without `--executors`".to_owned());
+        }
+        let all = [own, &vec![node; max.min(self.request.executors.len() + 1)]].concat();
+        (!fits(&all)).then(|| format!("has too little room for all executors with `--max-added {max}`"))
     }
 
     /// Whether a machine that cannot take the other run cannot take this one either.
     pub(super) fn includes(&self, other: &Self) -> bool {
-        self.request.herd == other.request.herd && self.herd == other.herd && other.request.needs.fits_in(self.request.needs)
+        self.request.herd == other.request.herd
+            && self.herd == other.herd
+            && other.largest().fits_in(self.largest())
+            && other.request.executors.len() <= self.request.executors.len()
     }
 }
 
 /// What the command that adds a machine is told. Without a need, the cluster only lacks its minimum.
 pub(super) fn variables(need: Option<&Need>) -> Vec<(&'static str, String)> {
-    let Amount(cpu_milli, memory) = need.map(|need| need.request.needs).unwrap_or_default();
+    let Amount(cpu_milli, memory) = need.map(Need::largest).unwrap_or_default();
     let labels = need.and_then(|need| need.herd.as_ref()).into_iter().flat_map(|herd| &herd.isolation.nodes);
     // Whoever can change a herd chooses these texts, and a script may pass them on without quotes.
     let is_plain = |text: &str| !text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
@@ -40,6 +60,7 @@ pub(super) fn variables(need: Option<&Need>) -> Vec<(&'static str, String)> {
     vec![
         ("RUNI_CORES", cpu_milli.div_ceil(1000).to_string()),
         ("RUNI_MEMORY_MB", memory.div_ceil(1 << 20).to_string()),
+        ("RUNI_EXECUTOR_COUNT", need.map_or(0, |need| need.request.executors.len()).to_string()),
         ("RUNI_HERD", need.map(|need| need.request.herd.clone()).filter(|herd| is_plain(herd)).unwrap_or_default()),
         ("RUNI_LABELS", labels.collect::<Vec<_>>().join(" ")),
     ]

@@ -10,6 +10,8 @@
 
 mod command;
 mod demand;
+#[cfg(test)]
+mod tests;
 
 use crate::audit::record;
 use crate::barn::{Barn, BarnError, Transaction};
@@ -108,7 +110,39 @@ struct Memory {
     waiting: BTreeMap<String, Instant>,
     /// What a new machine could not take. It is forgotten when no such run waits any more.
     unhelped: Vec<Need>,
+    /// What no machine has come for, until no such run waits any more. Each has its own delay, so it does not hold up the others.
+    failed: Vec<(Need, Backoff)>,
+    /// For machines that no run has asked for.
     adding: Backoff,
+}
+
+impl Memory {
+    /// A run that has lacked a machine for long enough, and that a new one might take: the first of those with the fewest failures.
+    fn next_need(&mut self, needs: &[Need], growth: &Growth) -> Option<Need> {
+        let since = |run: &String| (run.clone(), self.waiting.get(run).copied().unwrap_or_else(Instant::now));
+        self.waiting = needs.iter().map(|need| since(&need.request.run)).collect();
+        self.unhelped.retain(|unhelped| needs.iter().any(|need| need.includes(unhelped)));
+        self.failed.retain(|(failed, _)| needs.iter().any(|need| need.includes(failed)));
+        let has_waited = |need: &Need| self.waiting.get(&need.request.run).is_some_and(|since| since.elapsed() >= growth.add_after);
+        let open = needs.iter().filter(|need| has_waited(need) && !self.unhelped.iter().any(|unhelped| need.includes(unhelped)));
+        let due = open.filter(|need| self.backoffs(need).all(Backoff::is_over));
+        due.min_by_key(|need| self.backoffs(need).map(|backoff| backoff.failures).max()).cloned()
+    }
+
+    fn backoffs<'a>(&'a self, need: &'a Need) -> impl Iterator<Item = &'a Backoff> {
+        self.failed.iter().filter(|(failed, _)| need.includes(failed)).map(|(_, backoff)| backoff)
+    }
+
+    fn fail(&mut self, need: Option<Need>, growth: &Growth) {
+        self.adding.fail(growth);
+        if let Some(need) = need {
+            let failures = self.backoffs(&need).map(|backoff| backoff.failures).max().unwrap_or_default();
+            let mut backoff = Backoff { failures, until: None };
+            backoff.fail(growth);
+            self.failed.retain(|(failed, _)| !failed.includes(&need));
+            self.failed.push((need, backoff));
+        }
+    }
 }
 
 #[derive(Default)]
@@ -176,7 +210,7 @@ async fn step(cluster: &Cluster, growth: &Growth, memory: &mut Memory) -> Result
     let step = Step { cluster, growth, stored, revision, nodes, joined, revisions, queue, demand };
     // Agents that have not found a new leader yet may have room.
     let knows_all = memory.leads_since.get_or_insert_with(Instant::now).elapsed() > RECONNECT;
-    let need = step.oldest_need(memory).filter(|_| knows_all);
+    let need = memory.next_need(&step.demand.needs, growth).filter(|_| knows_all);
     for (name, added) in &step.stored.machines {
         let watched = memory.machines.entry(name.clone()).or_default();
         if let Some(command) = watched.command.take_if(|command| command.is_finished()) {
@@ -184,7 +218,7 @@ async fn step(cluster: &Cluster, growth: &Growth, memory: &mut Memory) -> Result
         }
         let has_changed = match added.phase {
             Phase::Joining => step.joining(name, added, memory).await?,
-            Phase::Working => step.working(name, watched).await?,
+            Phase::Working => step.working(name, watched, need.as_ref()).await?,
             Phase::Removing => step.removing(name, watched).await?,
         };
         if has_changed {
@@ -193,11 +227,8 @@ async fn step(cluster: &Cluster, growth: &Growth, memory: &mut Memory) -> Result
     }
     let is_joining = step.stored.machines.values().any(|added| added.phase == Phase::Joining);
     // Machines that could not be removed count, too, because they may still cost money.
-    if (need.is_some() || step.in_service() < growth.min)
-        && !is_joining
-        && step.stored.machines.len() < growth.max
-        && memory.adding.is_over()
-    {
+    let is_wanted = need.is_some() || step.in_service() < growth.min && memory.adding.is_over();
+    if is_wanted && !is_joining && step.stored.machines.len() < growth.max {
         step.add(need, memory).await?;
     }
     Ok(())
@@ -212,14 +243,9 @@ impl Step<'_> {
         self.nodes.iter().find(|node| node.name == name && self.joined.contains_key(name))
     }
 
-    /// The first run that has lacked a machine for long enough, and that a new one might take.
-    fn oldest_need(&self, memory: &mut Memory) -> Option<Need> {
-        let needs = &self.demand.needs;
-        let since = |run: &String| (run.clone(), memory.waiting.get(run).copied().unwrap_or_else(Instant::now));
-        memory.waiting = needs.iter().map(|need| since(&need.request.run)).collect();
-        memory.unhelped.retain(|unhelped| needs.iter().any(|need| need.includes(unhelped)));
-        let has_waited = |need: &Need| memory.waiting.get(&need.request.run).is_some_and(|since| since.elapsed() >= self.growth.add_after);
-        needs.iter().find(|need| has_waited(need) && !memory.unhelped.iter().any(|unhelped| need.includes(unhelped))).cloned()
+    fn obstacle(&self, need: &Need, node: &Node) -> Option<String> {
+        let own: Vec<Node> = self.nodes.iter().filter(|node| !self.joined.contains_key(&node.name)).cloned().collect();
+        need.obstacle(node, &own, self.growth.max)
     }
 
     /// Stores a change with its record in the audit log, unless somebody else has changed the added machines.
@@ -249,7 +275,7 @@ impl Step<'_> {
         let name = format!("added-{:08x}", uuid::Uuid::new_v4().as_fields().0);
         let (transaction, invitation, key) = self.cluster.invite_one(&name, self.growth.timeout)?;
         let action = match &need {
-            Some(need) => format!("adds the machine `{name}` for the run {}, which needs {}", need.request.run, need.request.needs),
+            Some(need) => format!("adds the machine `{name}` for the run {}, which needs {}", need.request.run, need.largest()),
             None => format!("adds the machine `{name}` to have at least {}", self.growth.min),
         };
         let added = Added { phase: Phase::Joining, invitation: key };
@@ -272,14 +298,16 @@ impl Step<'_> {
             (_, None) if waited <= self.growth.timeout => return Ok(false),
             (_, None) => format!("it has not connected within {}s", self.growth.timeout.as_secs()),
             (_, Some(node)) => {
-                let unhelped = watched.need.clone().and_then(|need| Some((need.obstacle(node)?, need)));
+                let unhelped = watched.need.clone().and_then(|need| Some((self.obstacle(&need, node)?, need)));
                 let problem = unhelped.as_ref().map(|(obstacle, need)| {
                     format!("adds no more machines for the run {} and those like it, because `{name}` {obstacle}", need.request.run)
                 });
                 let action = problem.clone().unwrap_or_else(|| format!("added the machine `{name}`"));
                 let change = |stored: &mut Stored| stored.set(name, Phase::Working, Some(problem.unwrap_or_default()));
                 if self.store(self.about(name).remove(&added.invitation), &action, change).await? {
-                    *watched = Watched::default();
+                    if let Some(need) = std::mem::take(watched).need {
+                        memory.failed.retain(|(failed, _)| !need.includes(failed));
+                    }
                     memory.unhelped.extend(unhelped.map(|(_, need)| need));
                     memory.adding = Backoff::default();
                 }
@@ -293,17 +321,25 @@ impl Step<'_> {
             .store(self.draining(name)?.remove(&added.invitation), &problem, |stored| stored.set(name, phase, Some(problem.clone())))
             .await?
         {
-            *watched = Watched::default();
-            memory.adding.fail(self.growth);
+            let need = std::mem::take(watched).need;
+            memory.fail(need, self.growth);
         }
         Ok(true)
     }
 
-    async fn working(&self, name: &str, watched: &mut Watched) -> Result<bool, BarnError> {
+    async fn working(&self, name: &str, watched: &mut Watched, need: Option<&Need>) -> Result<bool, BarnError> {
         let has_runs =
             self.queue.iter().any(|run| run.state() == run::State::Running && crate::runs::reserved(run).any(|(agent, _)| agent == name));
         let is_connected = self.node(name).is_some();
-        if has_runs || self.demand.chosen.contains(name) || std::mem::replace(&mut watched.is_connected, is_connected) != is_connected {
+        // A run with executors may need this machine together with the next one.
+        let is_awaited = need
+            .zip(self.node(name))
+            .is_some_and(|(need, node)| !need.request.executors.is_empty() && !node.is_drained && self.obstacle(need, node).is_none());
+        if has_runs
+            || is_awaited
+            || self.demand.chosen.contains(name)
+            || std::mem::replace(&mut watched.is_connected, is_connected) != is_connected
+        {
             watched.since = None;
             return Ok(false);
         }

@@ -9,7 +9,7 @@ use crate::runs::{change, new_run, note};
 use runi_api::v1::{Run, run};
 use runi_model::graph::Graph;
 use runi_model::interval::Interval;
-use runi_model::schedule::Trigger;
+use runi_model::schedule::{Overlap, Trigger};
 use std::collections::BTreeMap;
 
 /// Runs of one deployment, by scenario.
@@ -61,6 +61,11 @@ pub(super) fn advance(
     now: i64,
 ) -> Changes {
     let mut changes = Changes::default();
+    // For each herd, the runs that wait behind another one of their scenario.
+    let mut backlogs: BTreeMap<&String, usize> = BTreeMap::new();
+    for (name, deployed) in &deployment.scenarios {
+        *backlogs.entry(&deployed.herd).or_default() += active.of(name).len().saturating_sub(1);
+    }
     for name in writers_first(deployment) {
         let Some(deployed) = deployment.scenarios.get(name) else { continue };
         let Some(schedule) = &deployed.schedule else { continue };
@@ -73,21 +78,35 @@ pub(super) fn advance(
         }
         let reader = Reader { deployment, name, deployed, active: &active, ended };
         state.inputs.notice(&reader);
+        state.served(&reader);
+        let is_replaced = |run: &Run| run.interval == text(deployed.interval.map(|unit| unit.containing(now).previous()));
         let busy = match active.of(name) {
             [] => Busy::No,
+            own if schedule.overlap == Overlap::Cancel && !own.iter().all(is_replaced) => Busy::Irreplaceable,
             own if own.iter().all(|run| run.due.is_some()) => Busy::Schedule,
-            _ => Busy::Somebody,
+            _ => Busy::Irreplaceable,
         };
+        // An interval is done for good, so its run must not come before that of its writer.
+        let writers = deployed.after.iter().filter(|_| deployed.interval.is_some());
+        let behind = writers.filter_map(|writer| Some((changes.states.get(writer)?.next.filter(|next| *next <= now)?, writer))).min();
         state.waits.clear();
-        let decision = match schedule.trigger {
+        let backlog = backlogs.entry(&deployed.herd).or_default();
+        let undecided = (*backlog >= MAX_RUNS).then(|| state.clone());
+        let mut decision = match schedule.trigger {
             _ if state.paused_by.is_some() => {
                 Decision { skipped: state.give_up(schedule, now).into_iter().collect(), ..Decision::default() }
             }
             // A change must fit into a message between members. The next call goes on here.
             _ if changes.runs.len() >= MAX_RUNS => Decision::default(),
-            Trigger::Cron { .. } => state.by_clock(schedule, busy, now),
+            Trigger::Cron { .. } => state.by_clock(schedule, busy, behind.map(|(time, writer)| (time, reader.named(writer))), now),
             Trigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
         };
+        // All herds share the queue. A single run still starts, so that one scenario that catches up does not stop the others.
+        if let Some(undecided) = undecided.filter(|_| decision.runs.len() > 1) {
+            (state, decision) = (undecided, Decision::default());
+            "waits until other scenarios of its herd have caught up".clone_into(&mut state.waits);
+        }
+        *backlog += decision.runs.len().saturating_sub(1);
         if decision.cancels {
             changes.cancelled.extend(active.of(name).iter().filter(|run| run.cancelled_by.is_empty()).map(|run| run.id.clone()));
         }
@@ -104,7 +123,8 @@ pub(super) fn advance(
                 run.again = interval.is_some();
             } else {
                 // With the same pattern, a writer and its reader are due at the same time.
-                let writers = deployed.after.iter().flat_map(|writer| active.of(writer)).filter(|writer| writer.due.is_some());
+                let writers = deployed.after.iter().flat_map(|writer| active.of(writer));
+                let writers = writers.filter(|writer| writer.due.is_some() || interval.is_some() && !writer.interval.is_empty());
                 let read =
                     writers.filter(|writer| overlap(writer.interval.parse().ok(), interval) && !changes.cancelled.contains(&writer.id));
                 run.after = read.map(|writer| writer.id.clone()).collect();

@@ -33,12 +33,16 @@ struct Cause {
     created: i64,
     /// When it has published.
     due: i64,
+    /// When the last writer has ended that has published for this interval, in seconds and nanoseconds.
+    #[serde(default)]
+    newest: (i64, i32),
 }
 
 impl Cause {
     fn of(run: &Run) -> Self {
         let (created, due) = if run.caused.is_some() { (run.caused, run.due) } else { (run.created, run.ended) };
-        Self { created: created.unwrap_or_default().seconds, due: due.unwrap_or_default().seconds }
+        let newest = run.ended.map(|ended| (ended.seconds, ended.nanos)).unwrap_or_default();
+        Self { created: created.unwrap_or_default().seconds, due: due.unwrap_or_default().seconds, newest }
     }
 }
 
@@ -49,6 +53,16 @@ pub(super) struct Reader<'a> {
     pub deployed: &'a Deployed,
     pub active: &'a Runs,
     pub ended: &'a Runs,
+}
+
+impl Reader<'_> {
+    /// Another scenario, as far as the herd of this one may know it.
+    pub(super) fn named(&self, name: &str) -> String {
+        match self.deployment.scenarios.get(name).is_some_and(|other| other.herd == self.deployed.herd) {
+            true => format!("`{name}`"),
+            false => "a scenario of another herd".to_owned(),
+        }
+    }
 }
 
 impl Inputs {
@@ -68,11 +82,12 @@ impl Inputs {
         for (writer, sinks) in follows {
             for run in reader.ended.of(writer) {
                 let written = interval_of(run, reader.deployment);
-                let failure = (text(written.filter(|_| unit.is_some())), writer.clone());
                 if run.state() == run::State::Failed {
-                    self.failed.insert(failure);
+                    self.failed.insert((text(written.filter(|_| unit.is_some())), writer.clone()));
                 } else if run.state() == run::State::Succeeded {
-                    self.failed.remove(&failure);
+                    // If the writer has got another unit meanwhile, no run can repeat what has failed.
+                    let is_open = |(failed, written): (Interval, Interval)| failed.unit == written.unit && failed != written;
+                    self.failed.retain(|(failed, name)| name != writer || failed.parse().ok().zip(written).is_some_and(is_open));
                     if let Some(written) = written {
                         let reached = self.reached(writer, written).max(written.next().start());
                         self.reached.insert(writer.clone(), reached);
@@ -103,23 +118,18 @@ impl Inputs {
                 between(unit.containing(written.start()), unit.containing(written.next().start() - 1)).map(Some).collect()
             }
         };
-        // `runi apply` and `runi trigger` may have started the reader together with the writer.
-        let own = reader.active.of(reader.name).iter().chain(reader.ended.of(reader.name));
-        let served: Vec<_> = own.filter(|own| own.after.contains(&run.id)).map(|own| interval_of(own, reader.deployment)).collect();
-        for interval in intervals.into_iter().filter(|interval| !served.contains(interval)) {
+        for interval in intervals {
             // The first hour of a day does not make the day due.
             let due = interval.map_or(cause.due, |interval| cause.due.max(interval.next().start()));
-            self.fresh.entry(text(interval)).or_insert(Cause { due, ..cause });
+            let first = self.fresh.entry(text(interval)).or_insert(Cause { due, ..cause });
+            first.newest = first.newest.max(cause.newest);
         }
     }
 
     /// Why the reader cannot process an interval yet.
     fn obstacle(&self, reader: &Reader<'_>, above: &BTreeSet<&String>, interval: Option<Interval>, due: i64) -> Option<String> {
         let of = |name: &str| reader.deployment.scenarios.get(name);
-        let named = |name: &str| match of(name).is_some_and(|other| other.herd == reader.deployed.herd) {
-            true => format!("`{name}`"),
-            false => "a scenario of another herd".to_owned(),
-        };
+        let named = |name: &str| reader.named(name);
         let is_earlier = |run: &&Run| Cause::of(run).created <= due;
         let mut earlier = above.iter().flat_map(|name| reader.active.of(name)).filter(is_earlier);
         if let Some(run) = earlier.find(|run| overlap(interval_of(run, reader.deployment), interval)) {
@@ -139,6 +149,23 @@ impl Inputs {
 }
 
 impl State {
+    /// Forgets the inputs that a run of `runi apply` or `runi trigger` has read. A run that is cancelled or skipped leaves them to the schedule.
+    pub(super) fn served(&mut self, reader: &Reader<'_>) {
+        for run in reader.ended.of(reader.name).iter().filter(|run| run.due.is_none()) {
+            let key = text(interval_of(run, reader.deployment));
+            let is_read = |cause: &Cause| run.started.is_some_and(|started| (started.seconds, started.nanos) >= cause.newest);
+            let Some(cause) = self.inputs.fresh.get(&key).copied().filter(is_read) else { continue };
+            // A run whose interval was done has no record, and has read nothing.
+            if run.state() == run::State::Succeeded && (key.is_empty() || !run.record.is_empty()) {
+                self.inputs.fresh.remove(&key);
+            } else if run.state() == run::State::Failed && !run.after.is_empty() {
+                // It stood in for the run of the schedule, which would not be repeated either.
+                self.inputs.fresh.remove(&key);
+                self.started(cause.due, cause.due, key);
+            }
+        }
+    }
+
     /// Decides for `after=inputs`.
     pub(super) fn by_inputs(&mut self, schedule: &Schedule, reader: &Reader<'_>, busy: Busy, now: i64) -> Decision {
         let mut decision = Decision::default();
@@ -150,7 +177,7 @@ impl State {
             return decision;
         }
         let above = above(reader);
-        for (key, Cause { created, due }) in self.inputs.fresh.clone() {
+        for (key, Cause { created, due, .. }) in self.inputs.fresh.clone() {
             let interval = key.parse().ok();
             match self.inputs.obstacle(reader, &above, interval, due) {
                 Some(reason) => self.waits = reason,

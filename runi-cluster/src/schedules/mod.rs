@@ -11,7 +11,7 @@ mod tests;
 
 pub(crate) use state::State;
 
-use crate::barn::{Barn, BarnError, Transaction};
+use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::{Cluster, encode};
 use crate::deployment::Deployment;
 use crate::records::{self, ALL, DEPLOYMENTS, ENDED, QUEUE, RUNS, SCHEDULES, deployment_key, from_json, has_ended, json};
@@ -83,6 +83,8 @@ pub(crate) async fn follow(cluster: Cluster) {
 struct Deployments {
     read_at: Option<u64>,
     all: BTreeMap<String, (Deployment, u64)>,
+    /// Those that had nothing to store, with the minute and the revisions of all that this was decided from.
+    quiet: BTreeMap<String, (i64, [Vec<u64>; 4])>,
 }
 
 impl Deployments {
@@ -122,48 +124,82 @@ fn prepare(barn: &Barn, deployments: &mut Deployments, now: i64) -> Result<Vec<P
             _ => rest = rest.require(&end.key, end.revision).remove(end.key),
         }
     }
+    let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
+    for (run, revision) in queue {
+        active.entry(deployment_key(&run.workspace, &run.environment)).or_default().push((run, revision));
+    }
     let mut prepared = vec![Prepared { transaction: rest, stopped: Vec::new() }];
+    let was_quiet = std::mem::take(&mut deployments.quiet);
     for (key, (deployment, revision)) in &deployments.all {
         let prefix = schedule_prefix(&deployment.workspace, &deployment.environment);
-        let (mut states, mut revisions) = (BTreeMap::new(), BTreeMap::new());
-        for (name, entry) in stored.iter().filter_map(|entry| Some((entry.key.strip_prefix(&prefix)?, entry))) {
-            states.insert(name.to_owned(), from_json::<State>(entry)?);
-            revisions.insert(name, entry.revision);
-        }
-        let mut transaction = Transaction::default().require(key, *revision);
-        let ended = ended.remove(key).unwrap_or_default();
-        for (run, revision) in &ended {
-            transaction = transaction.require(format!("{ENDED}{}", run.id), *revision).remove(format!("{ENDED}{}", run.id));
-        }
-        let mut stopped = Vec::new();
-        if !states.is_empty() || deployment.scenarios.values().any(|deployed| deployed.schedule.is_some()) {
-            let own = || queue.iter().filter(|(run, _)| run.workspace == deployment.workspace && run.environment == deployment.environment);
-            let (active, ended): (Runs, Runs) =
-                (own().map(|(run, _)| run.clone()).collect(), ended.into_iter().map(|(run, _)| run).collect());
-            let changes = advance(deployment, states.clone(), active, &ended, &mut ids, now);
-            for name in states.keys().filter(|name| !changes.states.contains_key(*name)) {
-                transaction = transaction.remove(format!("{prefix}{name}"));
-            }
-            for (name, state) in changes.states.iter().filter(|(name, state)| states.get(*name) != Some(state)) {
-                let key = format!("{prefix}{name}");
-                transaction = transaction.require(&key, revisions.get(name.as_str()).copied().unwrap_or_default()).put(key, encode(state)?);
-            }
-            for (mut run, revision) in own().filter(|(run, _)| changes.cancelled.contains(&run.id)).cloned() {
-                cancel(&mut run, STARTED_BY);
-                transaction = put_run(transaction.require(run_key(&run.id), revision), &run);
-                stopped.extend(Some(run).filter(|run| run.state() == run::State::Running));
-            }
-            for run in &changes.runs {
-                transaction = put_run(transaction, run);
-                if !has_ended(run) {
-                    transaction = transaction.put(latest_key(run), run.id.clone());
+        let from = stored.get(stored.partition_point(|entry| entry.key < prefix)..).unwrap_or_default();
+        let own: Vec<&Entry> = from.iter().take_while(|entry| entry.key.starts_with(&prefix)).collect();
+        let (active, ended) = (active.remove(key).unwrap_or_default(), ended.remove(key).unwrap_or_default());
+        let [of_active, of_ended] = [&active, &ended].map(|runs| runs.iter().map(|(_, revision)| *revision).collect::<Vec<u64>>());
+        let seen = (now / 60, [vec![*revision], own.iter().map(|entry| entry.revision).collect(), of_active, of_ended]);
+        if was_quiet.get(key) != Some(&seen) {
+            match prepare_one(deployment, *revision, &own, &active, ended, &mut ids, now) {
+                Ok(one) if one.transaction.is_empty() => {}
+                Ok(one) => {
+                    prepared.push(one);
+                    continue;
                 }
+                // The other workspaces go on.
+                Err(error) => tracing::warn!(%error, deployment = %key, "cannot start the runs of schedules"),
             }
         }
-        prepared.push(Prepared { transaction, stopped });
+        deployments.quiet.insert(key.clone(), seen);
     }
     prepared.retain(|prepared| !prepared.transaction.is_empty());
     Ok(prepared)
+}
+
+/// The same for one deployment, from its stored states and its runs.
+fn prepare_one(
+    deployment: &Deployment,
+    revision: u64,
+    stored: &[&Entry],
+    active: &[(Run, u64)],
+    ended: Vec<(Run, u64)>,
+    ids: &mut impl Iterator<Item = String>,
+    now: i64,
+) -> Result<Prepared, BarnError> {
+    let prefix = schedule_prefix(&deployment.workspace, &deployment.environment);
+    let (mut states, mut revisions) = (BTreeMap::new(), BTreeMap::new());
+    for entry in stored {
+        let name = entry.key.strip_prefix(&prefix).unwrap_or_default();
+        states.insert(name.to_owned(), from_json::<State>(entry)?);
+        revisions.insert(name, entry.revision);
+    }
+    let mut transaction = Transaction::default().require(deployment_key(&deployment.workspace, &deployment.environment), revision);
+    for (run, revision) in &ended {
+        transaction = transaction.require(format!("{ENDED}{}", run.id), *revision).remove(format!("{ENDED}{}", run.id));
+    }
+    let mut stopped = Vec::new();
+    if states.is_empty() && deployment.scenarios.values().all(|deployed| deployed.schedule.is_none()) {
+        return Ok(Prepared { transaction, stopped });
+    }
+    let ended: Runs = ended.into_iter().map(|(run, _)| run).collect();
+    let changes = advance(deployment, states.clone(), active.iter().map(|(run, _)| run.clone()).collect(), &ended, ids, now);
+    for name in states.keys().filter(|name| !changes.states.contains_key(*name)) {
+        transaction = transaction.remove(format!("{prefix}{name}"));
+    }
+    for (name, state) in changes.states.iter().filter(|(name, state)| states.get(*name) != Some(state)) {
+        let key = format!("{prefix}{name}");
+        transaction = transaction.require(&key, revisions.get(name.as_str()).copied().unwrap_or_default()).put(key, encode(state)?);
+    }
+    for (mut run, revision) in active.iter().filter(|(run, _)| changes.cancelled.contains(&run.id)).cloned() {
+        cancel(&mut run, STARTED_BY);
+        transaction = put_run(transaction.require(run_key(&run.id), revision), &run);
+        stopped.extend(Some(run).filter(|run| run.state() == run::State::Running));
+    }
+    for run in &changes.runs {
+        transaction = put_run(transaction, run);
+        if !has_ended(run) {
+            transaction = transaction.put(latest_key(run), run.id.clone());
+        }
+    }
+    Ok(Prepared { transaction, stopped })
 }
 
 /// The schedules of a deployment, with how late they are at this time. The caller has to hide those of other herds.
@@ -196,7 +232,7 @@ pub(crate) fn describe(barn: &Barn, deployment: &Deployment, now: i64) -> Result
 /// The states of the schedules in an environment, by scenario.
 pub(crate) fn states(barn: &Barn, workspace: &str, environment: &str) -> Result<BTreeMap<String, State>, BarnError> {
     let prefix = schedule_prefix(workspace, environment);
-    let state = |entry: &crate::barn::Entry| Ok((entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), from_json(entry)?));
+    let state = |entry: &Entry| Ok((entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), from_json(entry)?));
     barn.list(&prefix, "", ALL)?.0.iter().map(state).collect()
 }
 

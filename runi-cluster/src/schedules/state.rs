@@ -42,8 +42,8 @@ pub(super) enum Busy {
     No,
     /// Runs of its schedule have not ended.
     Schedule,
-    /// A run that somebody has started has not ended.
-    Somebody,
+    /// A run has not ended that the schedule must not replace: somebody has started it, or no new run would process its interval.
+    Irreplaceable,
 }
 
 /// A new run.
@@ -130,7 +130,8 @@ impl State {
     }
 
     /// Decides for a cron pattern. All times that are due become one run, or one for each interval that has ended since the last time.
-    pub(super) fn by_clock(&mut self, schedule: &Schedule, busy: Busy, now: i64) -> Decision {
+    /// `behind` is the first time of a writer that has no runs yet, and the name of this writer. No time from then on is due.
+    pub(super) fn by_clock(&mut self, schedule: &Schedule, busy: Busy, behind: Option<(i64, String)>, now: i64) -> Decision {
         let mut decision = Decision::default();
         if self.handled > now + CORRECTION
             && let Some(times) = schedule.trigger.times()
@@ -141,12 +142,20 @@ impl State {
             self.last.iter_mut().for_each(|(_, interval)| interval.clear());
         }
         let Some(first) = self.next.filter(|next| *next <= now) else { return decision };
-        if busy == Busy::Somebody || busy == Busy::Schedule && schedule.overlap == Overlap::Wait {
+        if busy == Busy::Irreplaceable || busy == Busy::Schedule && schedule.overlap == Overlap::Wait {
             WAITS_FOR_ITSELF.clone_into(&mut self.waits);
             return decision;
         }
+        let horizon = match behind {
+            Some((time, writer)) if time <= first => {
+                self.waits = format!("waits for {writer}, which is paused or behind its schedule");
+                return decision;
+            }
+            Some((time, _)) => time - 1,
+            None => now,
+        };
         let Some(times) = schedule.trigger.times() else { return decision };
-        let last_until = |time: i64| times.until(time).unwrap_or(first).max(first);
+        let last_until = |time: i64| times.until(time.min(horizon)).unwrap_or(first).max(first);
         let (due, oldest) = (last_until(now), oldest(schedule, now));
         // The clock was wrong for a while, and is right again.
         if self.last.as_ref().is_some_and(|(last, _)| *last == due) {
@@ -182,7 +191,8 @@ impl State {
         let Some(unit) = self.unit else { return vec![None] };
         let last = unit.containing(due).previous();
         let first = unit.containing(self.covered).min(last);
-        let kept = (1..MAX_RUNS).fold(last, |interval, _| interval.previous()).max(first);
+        let kept = std::iter::successors(Some(last), |interval| Some(interval.previous()).filter(|before| *before >= first));
+        let kept = kept.take(MAX_RUNS).last().unwrap_or(last);
         if kept > first {
             skipped.push(format!("{first} to {} are left out, because at most {MAX_RUNS} runs start at once", kept.previous()));
         }

@@ -6,7 +6,7 @@ use crate::barn::Transaction;
 use crate::barn::tests::{open, runtime};
 use crate::cluster::encode;
 use crate::deployment::Deployment;
-use crate::records::{deployment_key, has_ended, queue};
+use crate::records::{deployment_key, has_ended, queue, schedule_prefix};
 use runi_api::v1::{Run, run};
 use runi_model::interval::Interval;
 use runi_model::scalar::Duration;
@@ -269,6 +269,37 @@ fn a_reader_with_the_same_pattern_runs_after_its_writer() {
     assert_eq!((runs[0].scenario.as_str(), after), ("writer", vec![String::new(), runs[0].id.clone()]));
 }
 
+#[test]
+fn a_reader_with_a_pattern_does_not_overtake_its_writer() {
+    let daily = || cron("0 6 * * *", "UTC");
+    let mut replay = Replay::new(at("2026-01-05"), &[("reader", daily(), "day", &["writer"]), ("writer", daily(), "day", &[])]);
+    replay.trigger("writer", "2026-01-01", &[]);
+    assert_eq!((replay.tick(at("2026-01-05T08")), replay.late("reader")), (String::new(), HOUR));
+    assert_eq!(replay.states["reader"].waits, "waits for `writer`, which is paused or behind its schedule");
+    assert_eq!(["writer", "writer"].map(|name| replay.publish(name)), ["writer 2026-01-04, reader 2026-01-04", ""]);
+    // The reader catches up only as far as the writer has got.
+    assert_eq!(replay.tick(at("2026-01-06T06")), "writer 2026-01-05");
+    assert_eq!([replay.tick(at("2026-01-08T06")), replay.publish("reader")], ["", "reader 2026-01-05"]);
+}
+
+#[test]
+fn cancelling_loses_no_interval() {
+    let mut replay =
+        Replay::new(at("2026-01-05"), &[("a", Schedule { overlap: Overlap::Cancel, ..cron("0 */12 * * *", "UTC") }, "day", &[])]);
+    assert_eq!([replay.tick(at("2026-01-06")), replay.tick(at("2026-01-06T12"))], ["a 2026-01-05"; 2]);
+    assert_eq!((replay.tick(at("2026-01-07")), replay.active.len()), (String::new(), 1));
+    assert_eq!(replay.publish("a"), "a 2026-01-06");
+}
+
+#[test]
+fn a_herd_that_catches_up_does_not_flood_the_queue() {
+    let hourly = |name, unit| -> Scenario<'_> { (name, cron("0 * * * *", "UTC"), unit, &[]) };
+    let mut replay = Replay::new(at("2026-01-01"), &[hourly("a", "hour"), hourly("b", "hour"), hourly("c", "hour"), hourly("d", "")]);
+    assert_eq!([(); 3].map(|()| replay.runs(at("2026-01-26")).len()), [1200, 1, 0]);
+    replay.active.retain(|run| run.scenario != "a");
+    assert_eq!(replay.runs(replay.now).len(), 600);
+}
+
 /// `end` reads `top` through `short`, and through `long` and `longer`.
 fn diamond(pattern: &str) -> Replay {
     let scenarios: [Scenario<'_>; 5] = [
@@ -323,6 +354,42 @@ fn a_reader_that_was_started_with_its_writer_does_not_run_twice() {
 }
 
 #[test]
+fn a_publish_is_served_only_by_a_run_that_reads_it() {
+    for (state, next) in [(run::State::Skipped, "b"), (run::State::Cancelled, "b"), (run::State::Failed, "")] {
+        let mut replay = Replay::new(at("2026-01-05"), &[("a", cron("0 6 * * *", "UTC"), "", &[]), ("b", follower(), "", &["a"])]);
+        replay.trigger("a", "", &[]);
+        replay.trigger("b", "", &["a"]);
+        assert_eq!(replay.publish("a"), "");
+        replay.end("b", state, "");
+        assert_eq!((replay.tick(at("2026-01-05T02")).as_str(), replay.late("b")), (next, HOUR));
+    }
+}
+
+#[test]
+fn a_trigger_ends_the_lateness_of_a_reader_that_is_held() {
+    let daily = || cron("0 6 * * *", "UTC");
+    let mut replay = Replay::new(at("2026-01-05"), &[("a", daily(), "", &[]), ("b", daily(), "", &[]), ("c", follower(), "", &["a", "b"])]);
+    replay.tick(at("2026-01-05T06"));
+    replay.end("a", run::State::Failed, "");
+    replay.publish("b");
+    assert_eq!((replay.tick(at("2026-01-05T08")), replay.late("c")), (String::new(), HOUR));
+    replay.trigger("c", "", &[]);
+    assert_eq!((replay.publish("c"), replay.late("c")), (String::new(), 0));
+}
+
+#[test]
+fn a_failure_is_forgotten_when_its_writer_has_another_unit() {
+    let scenarios = |unit| -> [Scenario<'_>; 2] { [("a", cron("0 6 * * *", "UTC"), unit, &[]), ("b", follower(), "day", &["a"])] };
+    let mut replay = Replay::new(at("2026-01-05"), &scenarios(""));
+    replay.tick(at("2026-01-05T06"));
+    replay.end("a", run::State::Failed, "");
+    replay.tick(at("2026-01-05T07"));
+    replay.deployment = deployment(&scenarios("day"));
+    replay.tick(at("2026-01-05T08"));
+    assert_eq!([replay.tick(at("2026-01-06T06")), replay.publish("a")], ["a 2026-01-05", "b 2026-01-05"]);
+}
+
+#[test]
 fn the_end_of_a_chain_runs_once_after_a_backfill() {
     let scenarios: [Scenario<'_>; 3] =
         [("load", cron("0 6 * * *", "UTC"), "day", &[]), ("copy", follower(), "day", &["load"]), ("sum", follower(), "", &["copy"])];
@@ -369,13 +436,23 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
         let barn = open(directory.path()).await;
         let deployed = encode(&deployment(&[("a", Schedule { overlap: Overlap::Cancel, ..cron("0 6 * * *", "UTC") }, "", &[])])).unwrap();
         barn.commit(Transaction::default().put(deployment_key("shop", "dev"), deployed)).await.unwrap();
+        // A state that nobody can read stops only its own workspace.
+        let mut broken = deployment(&[]);
+        "other".clone_into(&mut broken.workspace);
+        let other = Transaction::default().put(deployment_key("other", "dev"), encode(&broken).unwrap());
+        barn.commit(other.put(format!("{}a", schedule_prefix("other", "dev")), "?".to_owned())).await.unwrap();
+        let mut schedulers = [0, 1].map(|later| (later, Deployments::default()));
         for (time, runs) in [("2026-01-05T05", 0), ("2026-01-05T06", 1), ("2026-01-06T06", 1)] {
-            let both = [0, 1].map(|later| prepare(&barn, &mut Deployments::default(), at(time) + later).unwrap());
+            let both = schedulers.each_mut().map(|(later, deployments)| prepare(&barn, deployments, at(time) + *later).unwrap());
             let mut stored = Vec::new();
             for prepared in both.into_iter().flatten() {
                 stored.push(barn.commit(prepared.transaction).await.unwrap().committed);
             }
             assert_eq!((stored, queue(&barn).unwrap().len()), (vec![true, false], runs), "{time}");
+            // This takes note of the run that was cancelled, or finds nothing to do.
+            for prepared in prepare(&barn, &mut schedulers[0].1, at(time)).unwrap() {
+                assert!(barn.commit(prepared.transaction).await.unwrap().committed);
+            }
         }
         barn.close().await;
     });
