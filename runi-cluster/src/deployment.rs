@@ -118,7 +118,7 @@ impl Declared {
         let read = files.keys().filter(|path| path.ends_with(".herd")).filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
         let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
-        let mut followed = followed(&pipelines);
+        let mut followed = followed(pipelines);
         // Scenarios without a herd belong to one with the name of the workspace.
         let own_herd = slug(artifact.name());
         let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
@@ -145,7 +145,7 @@ impl Declared {
             outputs: manifest.environments.get(environment).and_then(|environment| environment.outputs.clone()),
             scenarios: scenarios.collect(),
         };
-        let catalog = Catalog::new(artifact.name(), environment, deployment.outputs.as_deref(), &pipelines);
+        let catalog = Catalog::new(artifact.name(), environment, deployment.outputs.as_deref(), pipelines);
         Ok(Some(Self { deployment, herds, catalog }))
     }
 }
