@@ -65,10 +65,20 @@ pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunS
         transaction = transaction.remove(old.key);
     }
     // A run that was cancelled, or that another one has replaced, says nothing about the data.
-    if matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT) {
+    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(barn, run)? {
         transaction = transaction.put(format!("{RESULTS}{path}"), run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
+}
+
+/// Whether a run has found nothing new after a success. It must not hide the rows that this one has quarantined.
+fn is_idle(barn: &Barn, run: &RunSummary) -> Result<bool, BarnError> {
+    let is_good = |run: &RunSummary| run.state() == State::Succeeded && run.checks.iter().all(|check| check.holds);
+    if !is_good(run) || run.rows_read > 0 {
+        return Ok(false);
+    }
+    let last = barn.get(&format!("{RESULTS}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario)))?;
+    Ok(last.map(|entry| message(&entry)).transpose()?.is_some_and(|last| is_good(&last) && last.rows_quarantined > 0))
 }
 
 fn examples_key(run: &Run) -> String {
@@ -77,6 +87,9 @@ fn examples_key(run: &Run) -> String {
 
 /// Replaces the examples of the quarantined rows of a scenario with those of a run.
 pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<QuarantinedRow>) -> Result<(), BarnError> {
+    if is_idle(barn, &runi_catalog::summarize(run))? {
+        return Ok(());
+    }
     let (key, examples) = (examples_key(run), Examples { run: run.id.clone(), rows });
     let mut transaction = Transaction::default();
     if !examples.rows.is_empty() && examples.encoded_len() <= MAX_EXAMPLES {

@@ -11,6 +11,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A message in which names are in backticks.
 pub(super) fn sentence(text: &str) -> Markup {
+    // A quoted title can have names of its own. Then it is not clear which backticks belong together.
+    if text.split('`').skip(1).step_by(2).any(|name| name.starts_with(' ') || name.ends_with(' ')) {
+        return html! { (text.replace('`', "")) };
+    }
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
 }
 

@@ -19,6 +19,8 @@ const QUARANTINES: usize = 100;
 pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
     let row = |run: &RunSummary| {
         let written = run.rows_written.iter().filter(|(name, _)| sink.is_none_or(|sink| *name == sink)).map(|(_, rows)| *rows);
+        // A run that fails writes only its quarantine.
+        let written = written.filter(|_| sink.is_some() || run.state() == State::Succeeded);
         let has_counts = run.state() == State::Succeeded || run.rows_read > 0;
         let [read, quarantined, written, took] = match has_counts {
             true => [count(run.rows_read), count(run.rows_quarantined), count(sum(written)), text(duration(run.duration_ms))],
@@ -178,7 +180,9 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
                 @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
-            @if !places.is_empty() { p { (sentence(&format!("`runi replay {}` brings mended rows to the outputs.", run.scenario))) } }
+            @if run.state() == State::Succeeded {
+                p { (sentence(&format!("`runi replay {}` lists the rows, and says how mended ones reach the outputs.", run.scenario))) }
+            }
         }
     };
     site.page(Name::Quarantine, "Quarantine", &content)

@@ -86,6 +86,20 @@ fn records_of_a_cluster_are_replayed_in_its_data_directory() {
     assert_eq!(waiting(&space).len(), 2);
 }
 
+#[test]
+fn no_other_key_than_that_of_the_cluster_masks_or_finds_rows() {
+    let space = shop(NEW_FILES);
+    space.replace("contracts/order.contract", "@access(support)", "@mask(hash)");
+    space.runi(&["run"]).exits(0);
+    space.move_to_cluster("load");
+    space.replace("contracts/order.contract", "max=100", "max=1000");
+    for command in [["replay", "load", "--unchanged"], ["erase", "Order.email=a@x.org", "--yes"]] {
+        let output = space.command(&command).output().unwrap();
+        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(!output.status.success() && text.contains("never leaves") && !space.exists(".runi/secrets"), "{text}");
+    }
+}
+
 impl Space {
     /// Moves the state to where an agent keeps it.
     fn move_to_cluster(&self, scenario: &str) {

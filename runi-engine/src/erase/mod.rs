@@ -165,7 +165,10 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
         Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
-        Some("outputs that no scenario writes any more, and free text that only mentions the person".to_owned()),
+        Some(
+            "outputs that no scenario writes any more or that an override has named, and free text that only mentions the person"
+                .to_owned(),
+        ),
         is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`, or of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),
     ];

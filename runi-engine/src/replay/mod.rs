@@ -91,8 +91,11 @@ impl<'a> Replay<'a> {
     /// Replays the waiting records that `cells` has, by their IDs. It stops after a run that fails.
     ///
     /// # Errors
-    /// When a source cannot be read for the hidden cells.
+    /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that runs have used.
     pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<Replayed, EngineError> {
+        for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
+            crate::run::existing_key(reference, &self.options.secrets, &self.options.root)?;
+        }
         let own: Vec<&RunRecord> =
             self.log.iter().filter(|run| run.slug == self.pipeline.slug && run.environment == self.pipeline.environment).collect();
         let mut done = Replayed::default();

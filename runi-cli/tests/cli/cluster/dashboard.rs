@@ -132,6 +132,23 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
 }
 
 #[test]
+fn a_run_without_new_rows_does_not_hide_the_quarantine() {
+    let space = chain();
+    let root = space.root();
+    let scenario = "Scenario: load\n  @source(type=csv, path=\"data/*.csv\", contract=Row, since=last) as rows\n  \
+                    @sink(type=delta, path=\"out/all\", contract=Row, mode=append)\n";
+    space.write("features/all.dsl", format!("Feature: All\n\n@herd(team)\n{scenario}"));
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    cluster.add_account(root, "bob");
+    cluster.text(root, &["trigger", "--wait"]);
+    assert!(cluster.page("bob", "quarantine.html").1.contains("runi replay load"));
+    space.write("data/more.csv", "id\n4\n");
+    cluster.text(root, &["trigger", "--wait"]);
+    assert!(cluster.page("bob", "").1.contains("<b>1</b> Good"));
+}
+
+#[test]
 fn other_sites_and_other_users_get_no_page() {
     let space = chain();
     let root = space.root();
