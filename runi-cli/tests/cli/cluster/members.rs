@@ -159,7 +159,10 @@ fn every_example_for_clusters_is_understood() {
     for example in examples {
         space.write("password.txt", "hunter2");
         let (command, input) = example.split_once(" < ").unwrap_or((&example, "password.txt"));
-        let arguments: Vec<&str> = command.split_whitespace().skip(1).collect();
+        // Each second part is in quotes.
+        let parts = command.split(['\'', '"']).enumerate();
+        let arguments: Vec<&str> =
+            parts.flat_map(|(at, part)| if at % 2 == 0 { part.split_whitespace().collect() } else { vec![part] }).skip(1).collect();
         let input = std::fs::File::open(space.path(input)).unwrap();
         let output = cluster.command(root, &arguments).current_dir(root).stdin(input).output().unwrap();
         // Some name things that do not exist here. No example may have a wrong option.
