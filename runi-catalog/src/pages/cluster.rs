@@ -1,6 +1,6 @@
 //! The pages that only a cluster has.
 
-use super::parts::{count, table, text, with_query};
+use super::parts::{count, sentence, table, text, with_query};
 use super::{Name, Site};
 use maud::{Markup, html};
 use runi_api::v1::{Agent, Member, Resources, Status};
@@ -42,7 +42,7 @@ pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
         ]
     };
     let content = html! {
-        @if herds.is_empty() { p { "There are no herds whose runs you may see." } }
+        @if herds.is_empty() { p { (sentence("You cannot `read:runs` in any herd, or no workspace is applied yet.")) } }
         @else { (table("Herds", ["Herd", "Roles", "#Running", "#Waiting", "#Cores", "#Memory"], herds.iter().map(row))) }
     };
     site.page(Name::Herds, "Herds", &content)

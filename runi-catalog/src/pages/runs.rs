@@ -15,6 +15,9 @@ use std::collections::BTreeMap;
 /// How many scenarios the page of the quarantine shows.
 const QUARANTINES: usize = 100;
 
+const NO_RUNS_IN_CLUSTER: &str = "Nothing has run in your herds yet, or you cannot `read:runs`.";
+const NO_RUNS_IN_LOG: &str = "Nothing has run yet. Use `runi run`, and then `runi docs build` again.";
+
 /// With a sink, only its rows count as written.
 pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
     let row = |run: &RunSummary| {
@@ -55,7 +58,7 @@ pub(super) fn broken_rules(rules: &[BrokenRule]) -> Markup {
 #[must_use]
 pub fn runs(site: &Site<'_>, runs: &[RunSummary], older: &str) -> String {
     let content = html! {
-        @if runs.is_empty() { p { "There are no runs that you may see." } } @else { (run_table(runs, None)) }
+        @if runs.is_empty() { p { (sentence(if site.viewer.is_some() { NO_RUNS_IN_CLUSTER } else { NO_RUNS_IN_LOG })) } } @else { (run_table(runs, None)) }
         @if !older.is_empty() {
             nav.pages aria-label="Pages" { a rel="next" href=(with_query(&Name::Runs.file(), &[("before", older)])) { "Older runs" } }
         }

@@ -69,7 +69,7 @@ fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
         std::fs::create_dir_all(out)?;
         std::fs::read_dir(out)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     };
-    let mut names = list().map_err(CommandError::io("use", out))?;
+    let mut names = list().map_err(|error| CommandError::io("use", out)(error).hint("`--out` names another directory"))?;
     let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
     names.retain(|name| is_asset(name) || Name::parse(name).is_some());
     match names.first() {
