@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! feature           a feature file: its scenarios and reusable steps
-//! scenario          the data flow of a scenario: its sources and steps
+//! scenario          the data flow of a scenario, and its sources
+//! steps             its steps
 //! sources           columns of sources, references between them
 //! previous          sources that read what a sink held before
 //! since             sources that read only what is new
@@ -80,6 +81,7 @@ mod since;
 mod sink_columns;
 mod sinks;
 mod sources;
+mod steps;
 mod validation;
 mod window;
 mod write_mode;

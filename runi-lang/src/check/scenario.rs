@@ -1,29 +1,22 @@
-//! Checks the data flow of a scenario: types its sources and steps, in order.
+//! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in order.
 
-use super::api::{ReleaseFacts, Requirement, RequirementKind, ScenarioFacts, StepShape};
+use super::api::{ReleaseFacts, Requirement, RequirementKind, ScenarioFacts};
 use super::choices::Choices;
-use super::column::{TracedColumn, find, schema, sensitive_names};
-use super::conformance::apply_step_contract;
+use super::column::{TracedColumn, schema, sensitive_names};
 use super::ctx::Ctx;
-use super::flow::StepFlow;
 use super::interval::{check_source, of_any_interval};
-use super::labels::Labels;
 use super::location::{Endpoint, EndpointKind, is_misspelled, resolve_endpoint};
 use super::previous;
-use super::query::{TypedSelect, find_in, select, type_select};
 use super::release;
-use super::resolve::{apply_signature, find_definition};
-use super::rows::{TypedRows, type_rows};
 use super::since::Since;
 use super::sources;
-use crate::ast::{FeatureFile, NarrationWord, Scenario, Source, Spanned, Sql, StepUse};
+use crate::ast::{FeatureFile, NarrationWord, Scenario, Source, Spanned};
 use crate::workspace::Herd;
-use runi_model::contract::{OnFail, Release};
+use runi_model::contract::Release;
 use runi_model::diagnostic::{Place, TextRange};
-use runi_model::diagnostics::names::{duplicate_name, exceeds_quota, no_source, unknown_herd, unknown_parameter, unknown_view};
-use runi_model::diagnostics::privacy::bad_min_group;
-use runi_model::diagnostics::{contracts, types};
-use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Origin, QueryNode, Resources, RowsNode, SourceNode};
+use runi_model::diagnostics::contracts;
+use runi_model::diagnostics::names::{duplicate_name, exceeds_quota, no_source, unknown_herd};
+use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Origin, Resources, SourceNode};
 use runi_model::name::slug;
 use runi_model::schedule::Trigger;
 use runi_model::sql::{Bindings, ColumnRef, Dependence};
@@ -69,17 +62,6 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     /// The sources whose rows a step or a sink can quarantine.
     pub(crate) set_aside: BTreeSet<String>,
     line_of: &'w dyn Fn(u32) -> u32,
-}
-
-/// The result of typing a step.
-struct StepOutput {
-    cols: Vec<TracedColumn>,
-    /// What chose its rows by sensitive data, in this and in earlier steps.
-    rows: Choices,
-    /// Whether it may quarantine rows.
-    quarantines: bool,
-    is_broken: bool,
-    kind: NodeKind,
 }
 
 impl<'w, 'a> ScenarioChecker<'w, 'a> {
@@ -190,7 +172,15 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 
     /// Adds a view for the next node. A duplicate name is reported, but both views are kept, so that both can be checked.
-    fn add_view(&mut self, name: &str, range: TextRange, cols: Vec<TracedColumn>, rows: Choices, is_broken: bool, is_source: bool) {
+    pub(super) fn add_view(
+        &mut self,
+        name: &str,
+        range: TextRange,
+        cols: Vec<TracedColumn>,
+        rows: Choices,
+        is_broken: bool,
+        is_source: bool,
+    ) {
         let place = self.ctx.place(range);
         let first = self.views.iter().find(|view| view.name == name).map(|view| view.place.clone());
         if first.is_some() || name == "input" {
@@ -293,24 +283,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.set_aside.extend(rows.sources.iter().cloned());
     }
 
-    /// The index of the view that a step reads as `input`.
-    fn input(&self, step: &StepUse) -> Option<usize> {
-        if let Some(from) = &step.from {
-            let found = self.views.iter().position(|view| view.name == from.value);
-            if found.is_none() {
-                let known: Vec<String> = self.views.iter().map(|view| view.name.clone()).collect();
-                self.ctx.emit(unknown_view(self.ctx.place(from.range), &from.value, &known, self.has_step(&from.value)));
-            }
-            return found;
-        }
-        match self.step_views.last() {
-            Some(previous) => Some(*previous),
-            None => (!self.views.is_empty()).then_some(0),
-        }
-    }
-
     /// `name` is the source or the step.
-    fn add_releases(&mut self, name: &str, releases: &[Spanned<Release>]) {
+    pub(super) fn add_releases(&mut self, name: &str, releases: &[Spanned<Release>]) {
         let facts = |release: &Spanned<Release>| ReleaseFacts {
             view: name.to_owned(),
             release: release.value.clone(),
@@ -318,217 +292,4 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         };
         self.facts.releases.extend(releases.iter().map(facts));
     }
-
-    fn has_step(&self, name: &str) -> bool {
-        self.scenario.steps.iter().any(|step| step.view() == name)
-    }
-
-    fn step(&mut self, step: &StepUse) {
-        let (name, range) = (step.view(), step.alias.as_ref().unwrap_or(&step.name).range);
-        let input = self.input(step);
-        if !step.releases.is_empty() {
-            release::mark(step, &mut self.views);
-        }
-        let output = match input {
-            None => None,
-            Some(input) if step.body.is_empty() => self.reusable_step(step, input),
-            Some(input) => self.own_step(step, input),
-        };
-        let StepOutput { mut cols, mut rows, quarantines, is_broken, kind } = output.unwrap_or_else(|| {
-            let input = input.and_then(|at| self.views.get(at)).map_or(NodeId(0), |view| view.node);
-            StepOutput { cols: Vec::new(), rows: Choices::default(), quarantines: false, is_broken: true, kind: empty_rows(input) }
-        });
-        let has_select = select(&step.body).is_some();
-        if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
-            self.ctx.emit(bad_min_group(self.ctx.place(floor.range), "the step has no `select` of its own"));
-        }
-        if !is_broken {
-            super::executors::check(self.ctx, step, &kind, &self.views);
-        }
-        if !step.releases.is_empty() {
-            let mut inherited = Choices::default();
-            self.views.iter().for_each(|view| inherited.merge(&view.rows));
-            if !is_broken {
-                release::apply(self.ctx, step, &mut cols, &mut rows, &inherited);
-            }
-            release::unmark(self.views.iter_mut().flat_map(|view| &mut view.cols).chain(&mut cols));
-        }
-        self.add_releases(name, &step.releases);
-        let contract = step.contract.as_ref().and_then(|contract| {
-            let place = self.ctx.place(contract.range);
-            let entry = self.ctx.contract(&contract.value, place.clone())?;
-            if !is_broken {
-                rows.add_contract(self.ctx, &entry, &cols, &place);
-                sources::add_referenced_rows(self, &entry.binding.contract, &mut rows);
-                apply_step_contract(self.ctx, &mut cols, &entry, &place);
-            }
-            Some(entry)
-        });
-        if quarantines || contract.is_some() {
-            self.quarantine(&rows);
-        }
-        self.add_view(name, range, cols.clone(), rows, is_broken, false);
-        self.step_views.push(self.views.len() - 1);
-        self.add_node(name.to_owned(), &cols, kind, step.range);
-        if let (Some(node), Some(entry)) = (self.nodes.last_mut(), contract) {
-            self.facts.contracts.push(entry.binding.contract.name.clone());
-            node.contract = Some(entry.binding);
-        }
-    }
-
-    /// Types a step that has its own body.
-    fn own_step(&self, step: &StepUse, input: usize) -> Option<StepOutput> {
-        if let Some(arg) = step.args.items.first() {
-            let place = self.ctx.place(arg.name.as_ref().map_or(arg.value.range, |name| name.range));
-            let name = arg.name.as_ref().map_or(arg.value.value.as_str(), |name| name.value.as_str());
-            self.ctx.emit(unknown_parameter(place, name, &[]));
-        }
-        let input = self.views.get(input)?;
-        if let Some(sql) = select(&step.body) {
-            return self.own_select(step, sql, input);
-        }
-        if input.is_broken {
-            return None;
-        }
-        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
-        let mut rows = type_rows(self.ctx, &input.cols, &step.body, &self.variables, on_fail);
-        self.check_clock(rows.clock);
-        let name = step.view();
-        let place = self.ctx.place(step.range);
-        let mut cols = std::mem::take(&mut rows.cols);
-        for col in &mut cols {
-            if find(&input.cols, &col.column.name).is_none_or(|old| !old.value.is_same(&col.value)) {
-                col.add_stage(&place, |column| (format!("`{name}` derives `{column}` from it"), format!("{name}.{column}")));
-            }
-        }
-        let mut choices = input.rows.clone();
-        choices.merge(&rows.choices);
-        let (quarantines, is_broken) = (rows.quarantines, rows.is_broken);
-        let kind = rows_node(rows, input.node, None, self.variables.clone(), on_fail);
-        Some(StepOutput { cols, rows: choices, quarantines, is_broken, kind })
-    }
-
-    fn own_select(&self, step: &StepUse, sql: &Sql, input: &View) -> Option<StepOutput> {
-        if self.reads_broken_view(&sql.text, input) {
-            return None;
-        }
-        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
-        let mut views: Vec<(String, Vec<TracedColumn>)> = self.views.iter().map(|view| (view.name.clone(), view.cols.clone())).collect();
-        views.push(("input".to_owned(), input.cols.clone()));
-        let mut typed = type_select(self.ctx, &views, &step.body, sql, &self.variables, on_fail, &|name| self.has_step(name));
-        self.check_clock(typed.clock);
-        let min_group = step.min_group.as_ref().filter(|_| !typed.is_broken);
-        // Which groups are large enough depends on the values that tell their members apart.
-        let mut members = Labels::default();
-        if let Some(floor) = min_group {
-            let schemas: Vec<_> = views.iter().map(|(name, cols)| (name.clone(), schema(cols))).collect();
-            match self.ctx.engine.check_min_group(&sql.text, &schemas, &self.variables, &floor.value) {
-                Ok(columns) => columns.iter().filter_map(|of| find_in(&views, of)).for_each(|col| members.merge(&col.value)),
-                Err(why) => self.ctx.emit(bad_min_group(self.ctx.place(floor.range), &why)),
-            }
-        }
-        let name = step.view();
-        let place = self.ctx.place(step.range);
-        for col in &mut typed.cols {
-            col.add_stage(&place, |column| {
-                let from = typed.derived_from.get(column).filter(|from| !from.is_empty()).map_or("it", String::as_str);
-                (format!("`{name}` derives `{column}` from {from}"), format!("{name}.{column}"))
-            });
-        }
-        let mut rows = self.rows_of_select(&typed, input);
-        if let Some(floor) = min_group {
-            rows.add(self.ctx.place(floor.range), "`@min_group`", members);
-        }
-        let quarantines = !typed.then.is_empty();
-        let kind = NodeKind::Query(QueryNode {
-            sql: sql.text.clone(),
-            uses: None,
-            bindings: self.variables.clone(),
-            views: self.nodes_of_views(&typed, input.node),
-            then: typed.then,
-            on_fail,
-            min_group: min_group.map(|floor| floor.value.clone()),
-        });
-        Some(StepOutput { cols: typed.cols, rows, quarantines, is_broken: typed.is_broken, kind })
-    }
-
-    /// What chose the rows of a `select`: its own conditions, and those of the views that it reads.
-    pub(crate) fn rows_of_select(&self, typed: &TypedSelect, input: &View) -> Choices {
-        let mut rows = Choices::default();
-        for name in &typed.views {
-            let view = if name == "input" { Some(input) } else { self.views.iter().find(|view| view.name == *name) };
-            view.iter().for_each(|view| rows.merge(&view.rows));
-        }
-        rows.merge(&typed.choices);
-        rows
-    }
-
-    fn reusable_step(&mut self, step: &StepUse, input: usize) -> Option<StepOutput> {
-        let entry = find_definition(self.ctx, self.file, self.scenario, step)?;
-        let view = self.views.get(input)?;
-        if view.is_broken {
-            return None;
-        }
-        let input_node = view.node;
-        let views: Vec<(String, Vec<TracedColumn>)> =
-            self.views.iter().filter(|view| !view.is_broken).map(|view| (view.name.clone(), view.cols.clone())).collect();
-        let on_fail = step.on_fail.as_ref().map_or(entry.on_fail, |on_fail| on_fail.value);
-        let own_flow = self.own_definition(&entry).map(|def| StepFlow::of(self.ctx, def, on_fail));
-        let flow = own_flow.as_ref().map_or_else(|| entry.flows.as_ref()?.get(on_fail), Option::as_ref);
-        let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
-        let name = step.view();
-        let place = self.ctx.place(step.range);
-        let mut rows = Choices::default();
-        let tables = applied.tables.iter().filter_map(|(name, _)| self.views.iter().find(|view| view.name == *name));
-        std::iter::once(view).chain(tables).for_each(|view| rows.merge(&view.rows));
-        let kind = if self.builds_pipeline {
-            self.inline(&entry, &applied, input, on_fail)?
-        } else {
-            // The node stays empty, but its kind has to be right: `sources::check_references` depends on it.
-            match entry.shape {
-                StepShape::Rows => empty_rows(input_node),
-                StepShape::Set => {
-                    let (sql, views, then) = (String::new(), Vec::new(), Vec::new());
-                    NodeKind::Query(QueryNode { sql, uses: None, bindings: Bindings::new(), views, then, on_fail, min_group: None })
-                }
-            }
-        };
-        for col in applied.cols.iter_mut().filter(|col| applied.written.contains(&col.column.name)) {
-            let describe = |column: &str| format!("`{}` derives `{column}` from it", entry.key.display());
-            col.add_stage(&place, |column| (describe(column), format!("{name}.{column}")));
-        }
-        rows.merge(&applied.choices);
-        Some(StepOutput { cols: applied.cols, rows, quarantines: on_fail == OnFail::Quarantine, is_broken: false, kind })
-    }
-
-    /// The nodes of the views that a `select` reads.
-    fn nodes_of_views(&self, typed: &TypedSelect, input: NodeId) -> Vec<(String, NodeId)> {
-        let node = |name: &String| match name.as_str() {
-            "input" => Some(input),
-            name => self.views.iter().find(|view| view.name == name).map(|view| view.node),
-        };
-        typed.views.iter().filter_map(|name| Some((name.clone(), node(name)?))).collect()
-    }
-
-    /// Whether a query names a view that could not be typed. Errors of the query would be follow-up errors.
-    fn reads_broken_view(&self, sql: &str, input: &View) -> bool {
-        let words: Vec<&str> = sql.split(|c: char| !(c.is_alphanumeric() || c == '_')).collect();
-        (input.is_broken && words.contains(&"input")) || self.views.iter().any(|view| view.is_broken && words.contains(&view.name.as_str()))
-    }
-
-    /// Reports a use of the clock in a scenario with an unbounded source.
-    fn check_clock(&self, clock: Option<TextRange>) {
-        if let (Some(range), Some(stream)) = (clock, &self.stream) {
-            self.ctx.emit(types::clock_in_stream(self.ctx.place(range), stream));
-        }
-    }
-}
-
-/// A node that passes all rows.
-fn empty_rows(input: NodeId) -> NodeKind {
-    rows_node(TypedRows::default(), input, None, Bindings::new(), OnFail::default())
-}
-
-pub(crate) fn rows_node(rows: TypedRows, input: NodeId, uses: Option<String>, bindings: Bindings, on_fail: OnFail) -> NodeKind {
-    NodeKind::Rows(RowsNode { input, uses, bindings, when: rows.when, actions: rows.actions, then: rows.then, on_fail })
 }

@@ -4,7 +4,8 @@
 use super::column::{find, names};
 use super::location::{Endpoint, Mode};
 use super::rows::TypedRows;
-use super::scenario::{ScenarioChecker, rows_node};
+use super::scenario::ScenarioChecker;
+use super::steps::rows_node;
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::names::{connector_argument, unknown_column};

@@ -6,7 +6,8 @@
 use super::column::{TracedColumn, find, names};
 use super::ctx::Ctx;
 use super::rows::TypedRows;
-use super::scenario::{ScenarioChecker, rows_node};
+use super::scenario::ScenarioChecker;
+use super::steps::rows_node;
 use crate::ast::Window;
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::names::unknown_column;
