@@ -16,6 +16,7 @@ use crate::error::ArtifactError;
 use crate::fresh::FileHashes;
 use crate::layout::{Layout, json};
 use crate::oci::{CREATED, Descriptor, Manifest, PIPELINE, REVISION, TAG, TITLE, VERSION};
+use crate::test_data::{self, TestData};
 use crate::{archive, artifact, plans};
 use chrono::{DateTime, SecondsFormat, Utc};
 use rayon::prelude::*;
@@ -25,7 +26,7 @@ use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::{FileTree, OpenError, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::MISSING_SECRET;
-use runi_model::ir::{NodeKind, Pipeline};
+use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -101,6 +102,7 @@ pub struct Contents {
     pub files: usize,
     /// Why scenarios cannot run in some environments. Nobody can add the place of a secret later.
     pub missing_secrets: BTreeSet<String>,
+    pub test_data: TestData,
 }
 
 impl Contents {
@@ -135,7 +137,10 @@ impl Contents {
             }
         }
         let workspace = checked.unwrap_or(first);
-        let paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
+        let tested = plans.get(&workspace.environment().name).map(Vec::as_slice).unwrap_or_default();
+        let test_data = TestData::of(tested, tree.as_ref(), origin.commit.as_ref());
+        let mut paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
+        paths.extend(test_data.uncommitted.iter().cloned());
         let created = rfc3339(origin.created);
         let mut plan_layers = Ok(Vec::new());
         // The plans take about as long as everything else, so they begin first.
@@ -181,7 +186,7 @@ impl Contents {
         .collect();
         // Freeing them takes longer than writing the artifact. Without a thread, they are freed here.
         drop(std::thread::Builder::new().spawn(move || drop((workspace, plans))));
-        Ok(Self { layers, annotations, inputs, files, missing_secrets })
+        Ok(Self { layers, annotations, inputs, files, missing_secrets, test_data })
     }
 
     /// Writes the artifact as the only one of a layout, which is repaired if it is damaged.
@@ -283,15 +288,10 @@ fn listed_contract(entry: &ContractEntry) -> ListedContract {
 fn inputs<'p>(workspace: &Workspace, pipelines: impl Iterator<Item = &'p Pipeline>, commit: Option<&Commit>) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = workspace.paths().map(str::to_owned).collect();
     paths.extend([manifest::FILE.to_owned(), "Runi.lock".to_owned()]);
-    for (pipeline, golden) in pipelines.flat_map(|pipeline| pipeline.goldens.iter().map(move |golden| (pipeline, golden))) {
-        paths.extend(golden.inputs.iter().map(|(_, path)| path).chain([&golden.output]).cloned());
-        // Without an input of its own, a golden reads the data of the source. Only data that is committed is made for tests.
-        let is_committed = |path: &str| commit.is_some_and(|commit| commit.tree.stat(path).is_some_and(|stat| !stat.is_dir));
-        let sources = pipeline.nodes.iter().filter(|node| golden.inputs.iter().all(|(view, _)| *view != node.name));
-        paths.extend(sources.filter_map(|node| match &node.kind {
-            NodeKind::Source(source) => Some(source.location.path.clone()).filter(|path| is_committed(path)),
-            NodeKind::Rows(_) | NodeKind::Query(_) => None,
-        }));
+    for pipeline in pipelines {
+        paths
+            .extend(pipeline.goldens.iter().flat_map(|golden| golden.inputs.iter().map(|(_, path)| path).chain([&golden.output])).cloned());
+        paths.extend(commit.into_iter().flat_map(|commit| test_data::committed(pipeline, commit)).cloned());
     }
     // These directories have secrets of git and of Runi.
     paths.retain(|path| path.split('/').all(|part| !part.starts_with('.')));
