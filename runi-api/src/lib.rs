@@ -22,6 +22,9 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// The greatest size of a message in bytes. Artifacts are the largest ones.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
+/// The metadata of an answer, once for each thing that the caller may not have meant although the call has succeeded. Its values are UTF-8.
+pub const WARNING: &str = "runi-warning-bin";
+
 /// Messages with secrets show only their names.
 macro_rules! without_content {
     ($($message:ident)*) => {

@@ -3,10 +3,11 @@
 use crate::cli::Global;
 use crate::error::CommandError;
 use crate::login::{Login, VARIABLE};
+use crate::shell::{Shell, Tone};
 use crate::workspace;
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, GetStatusRequest, ListScenariosRequest, Run, Scenario};
-use runi_api::{Client, Credentials, Location, connect};
+use runi_api::{Client, Credentials, Location, WARNING, connect};
 use runi_model::diagnostics;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -83,6 +84,19 @@ impl Cluster {
     /// one must change nothing.
     pub(crate) fn call<T>(&self, call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>) -> Result<T, CommandError> {
         self.call_within(Duration::MAX, call)
+    }
+
+    /// The same, and prints the warnings that come with the answer.
+    pub(crate) fn call_and_warn<T>(
+        &self,
+        shell: &Shell,
+        mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
+    ) -> Result<T, CommandError> {
+        let answer = self.call(async |client| call(client).await.map(Response::new))?;
+        for warning in answer.metadata().get_all_bin(WARNING).iter().filter_map(|warning| warning.to_bytes().ok()) {
+            shell.status(Tone::Warn, "Warning", &String::from_utf8_lossy(&warning));
+        }
+        Ok(answer.into_inner())
     }
 
     /// The same, but `None` if the cluster does not have what the call is about.

@@ -64,7 +64,7 @@ impl SecretCommand {
                 let (herd, name) = args.parts()?;
                 let value = read_value(&args.name)?;
                 let request = SetSecretRequest { herd, name, value: value.as_bytes().to_vec().into() };
-                let secret = cluster.call(async |client| client.set_secret(request.clone()).await)?;
+                let secret = cluster.call_and_warn(shell, async |client| client.set_secret(request.clone()).await)?;
                 shell.status(Tone::Good, "Stored", &format!("`{}/{}`, version {}", secret.herd, secret.name, secret.version));
             }
             Self::Rotate(args) => {

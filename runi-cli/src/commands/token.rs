@@ -55,7 +55,7 @@ pub(super) fn create(args: &TokenArgs, cluster: &Cluster, global: &Global, shell
     }
     let signing_key = out.as_ref().map(|(_, key)| key.public().to_base64()).unwrap_or_default();
     let request = CreateTokenRequest { herds: args.herds.clone(), can: args.can.clone(), seconds: args.seconds, signing_key };
-    let created = cluster.call(async |client| client.create_token(request.clone()).await)?;
+    let created = cluster.call_and_warn(shell, async |client| client.create_token(request.clone()).await)?;
     match out {
         Some((out, key)) => cluster.login().of_account(created.token, &key)?.write_to(&out)?,
         None => shell.print(&created.token),

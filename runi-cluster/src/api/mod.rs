@@ -7,6 +7,7 @@ mod catalog;
 mod cost;
 mod deployments;
 mod evidence;
+mod herds;
 mod logins;
 mod machines;
 mod overrides;

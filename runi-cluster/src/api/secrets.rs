@@ -29,7 +29,9 @@ impl ClusterService {
             return Err(Status::invalid_argument("a secret has a herd and a name of letters, digits, `-`, `_` and `.`, and a value"));
         }
         self.0.require(&caller, Permission::WriteSecrets, &herd).await?;
-        Ok(Response::new(self.0.set_secret(&herd, &name, &value, &caller.name, &caller.name).await?))
+        self.0.barn.catch_up().await.map_err(status)?;
+        let warnings = self.unknown_herds(&caller, std::slice::from_ref(&herd))?;
+        Ok(warnings.answer(self.0.set_secret(&herd, &name, &value, &caller.name, &caller.name).await?))
     }
 
     /// The secret, if the caller may change the secrets of its herd.

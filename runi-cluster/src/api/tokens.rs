@@ -38,7 +38,7 @@ impl ClusterService {
             can.push("read".to_owned());
         }
         let can = can.iter().map(|word| permissions(word)).collect::<Result<Vec<_>, _>>()?;
-        let scope = Scope { herds: herds.into_iter().collect(), can: can.into_iter().flatten().copied().collect() };
+        let scope = Scope { herds: herds.iter().cloned().collect(), can: can.into_iter().flatten().copied().collect() };
         if self.0.count_record(&format!("tokens of {}", caller.name)).is_none() {
             return Err(Status::resource_exhausted(format!("an account can create {MAX_CHEAP} tokens in a minute; use one several times")));
         }
@@ -47,7 +47,8 @@ impl ClusterService {
             let message = format!("an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi auth revoke`");
             return Err(Status::resource_exhausted(message));
         }
-        self.0.narrow(&caller, scope, valid, signing_key).await.map(Response::new)
+        let warnings = self.unknown_herds(&caller, &herds)?;
+        Ok(warnings.answer(self.0.narrow(&caller, scope, valid, signing_key).await?))
     }
 
     pub(super) async fn tokens(&self, request: Request<api::ListTokensRequest>) -> Answer<api::ListTokensResponse> {

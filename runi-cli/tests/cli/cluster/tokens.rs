@@ -324,3 +324,22 @@ fn the_first_member_replaces_its_revoked_credentials_while_another_one_leads() {
     }
     assert!(cluster.text(root, &["auth", "tokens"]).contains("ada"));
 }
+
+#[test]
+fn a_herd_that_the_cluster_does_not_have_gets_a_warning() {
+    let space = two_herds(ADA_RUNS);
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    let set = |name: &str| {
+        let output = cluster.set_secret(root, name);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(set("team/key").contains("no herd `team`; this counts once `runi apply` adds it"));
+    cluster.text(root, &["apply"]);
+    assert!(set("taem/key").contains("no herd `taem`; did you mean `team`?") && !set("team/key").contains("no herd"));
+    ["ada", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    let token = ["auth", "token", "--herd", "team", "--herd", "othre"];
+    cluster.expect("ada", root, &token, 0, "no herd `othre`; did you mean `other`?");
+    cluster.expect("eve", root, &token, 0, "no herd `othre`; this counts");
+}
