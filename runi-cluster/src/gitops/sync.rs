@@ -159,7 +159,7 @@ impl Follower {
         if plan.workspace != repository.workspace {
             return Err(Status::permission_denied(format!("the artifact is not that of `{}`", repository.workspace)));
         }
-        // A rollback during the build has to last, and the slice has compared the commit with another version. Later, the plan is stale.
+        // A rollback during the build has to last, and the slice has compared the commit with another version.
         let running = self.running(repository)?;
         if running != progress.deployed && !plan.actions.is_empty() {
             diverge(repository, progress);
@@ -183,9 +183,18 @@ impl Follower {
             let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
             let fetched = Some(Fetched { url: repository.url.clone(), commit: progress.head.clone() });
             let origin = Origin { transaction, authors: progress.authors.clone(), fetched, ..Origin::default() };
-            if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
-                set(progress, State::Waiting, &reason);
-                return Ok(());
+            match service.apply_as(&account, plan, None, origin).await {
+                Ok(Applied::Started(_)) => {}
+                Ok(Applied::Waiting(reason)) => {
+                    set(progress, State::Waiting, &reason);
+                    return Ok(());
+                }
+                // The rollback has come after the plan. Another look would start from it, and undo it.
+                Err(error) if error.message() == STALE && self.running(repository)? != progress.deployed => {
+                    diverge(repository, progress);
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
             }
         }
         *progress = applied;

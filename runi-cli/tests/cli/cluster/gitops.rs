@@ -1,12 +1,13 @@
 //! A cluster that follows a branch.
 
 use super::placement::team;
-use super::remote::{PASSWORD, serve};
-use super::{Cluster, errors};
+use super::remote::{PASSWORD, serve, serve_with};
+use super::{Cluster, MEMBER, PATIENCE, errors};
 use crate::support::{Space, git};
 use std::io::Read;
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::mpsc;
 
 const FEATURE: &str = "features/all.dsl";
 
@@ -193,4 +194,35 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
     cluster.text(root, &["rollback"]);
     cluster.wait_for(root, &["gitops", "list"], |text| text.contains("somebody has applied another version"));
     assert_eq!(cluster.releases(root), 3);
+}
+
+#[test]
+fn a_rollback_during_a_build_lasts() {
+    let space = team(&[("ours", "memory=500MiB")]);
+    let root = space.root().to_owned();
+    let mut cluster = Cluster::new();
+    // The taint keeps the runs from starting.
+    cluster.add("one", &root, &[MEMBER, &["--taint", "idle"]].concat());
+    cluster.text(&root, &["apply"]);
+    space.replace(FEATURE, "out/ours.csv", "out/second.csv");
+    cluster.text(&root, &["apply"]);
+    space.replace(FEATURE, "out/second.csv", "out/third.csv");
+    let _space = space.committed();
+
+    // The cluster notes which version runs before it fetches the commit, and the server holds it there.
+    let ((arrive, arrived), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
+    let address = serve_with(&root, move || {
+        let _ = (arrive.send(()), released.recv());
+    });
+    cluster.store_secret(&root, "team/git");
+    cluster.text(&root, &["gitops", "add", &address, "--secret", "team/git", "--every", "1h"]);
+    arrived.recv_timeout(PATIENCE).unwrap();
+    cluster.text(&root, &["rollback"]);
+    drop(release);
+    cluster.wait_for(&root, &["gitops", "list"], |text| text.contains("somebody has applied another version"));
+    assert_eq!(cluster.releases(&root), 3);
+    cluster.says(&root, &["catalog"], 0, "out/ours.csv");
+
+    cluster.says(&root, &["gitops", "sync"], 0, "Applied");
+    cluster.says(&root, &["catalog"], 0, "out/third.csv");
 }

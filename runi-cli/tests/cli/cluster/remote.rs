@@ -12,16 +12,24 @@ pub(super) const PASSWORD: &str = "hunter2";
 
 /// Serves the repository of a working copy until the tests end, and returns its address.
 pub(super) fn serve(root: &Path) -> String {
+    serve_with(root, || ())
+}
+
+/// The same, and calls `hold` before each answer with objects. These are fetched only for a build.
+pub(super) fn serve_with(root: &Path, hold: impl Fn() + Send + 'static) -> String {
     let (listener, root) = (TcpListener::bind("127.0.0.1:0").unwrap(), root.to_owned());
     let address = format!("http://{}/repository.git", listener.local_addr().unwrap());
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| answer(stream, &root)));
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| answer(stream, &root, &hold)));
     address
 }
 
-fn answer(mut stream: TcpStream, root: &Path) {
+fn answer(mut stream: TcpStream, root: &Path, hold: &dyn Fn()) {
     let lines: Vec<String> = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let Some(path) = lines.first().and_then(|line| line.split([' ', '?']).nth(1)?.strip_prefix("/repository.git/")) else { return };
     let is_known = lines.contains(&format!("Authorization: Basic {}", STANDARD.encode(format!("runi:{PASSWORD}"))));
+    if path.starts_with("objects/") {
+        hold();
+    }
     let file = match path {
         "info/refs" if root.exists() => Ok((git(root, &["for-each-ref", "--format=%(objectname)%09%(refname)"]) + "\n").into_bytes()),
         _ => std::fs::read(root.join(".git").join(path)),
