@@ -2,7 +2,7 @@
 //!
 //! So nothing is counted twice, also if the leader changes. Receivers can miss an end, because no run waits for them.
 
-use crate::barn::{BarnError, Transaction};
+use crate::barn::{Barn, BarnError, Transaction};
 use crate::cluster::{Cluster, encode};
 use crate::cost;
 use crate::records::{self, has_ended, json};
@@ -11,7 +11,9 @@ use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, SliceUsage, Usage};
 use runi_model::name::slug;
-use runi_telemetry::{Attempt, Cause, Scenario, Slice, Totals, Work};
+use runi_telemetry::{Attempt, Cause, Scenario, Slice, Telemetry, Totals, Work};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::{Duration, SystemTime};
 
 pub(crate) const TOTALS: &str = "totals/";
@@ -78,45 +80,84 @@ fn cause(run: &Run, attempt: Option<&Attempt>) -> Cause {
     }
 }
 
-impl Cluster {
-    /// Commits a transaction that changes a run, and requires its revision. `false` if its conditions do not hold, or if another run has changed
-    /// the same sums at the same time. `work` is what the agent has reported.
-    pub(crate) async fn commit_run(&self, mut transaction: Transaction, run: &Run, work: Work) -> Result<bool, BarnError> {
-        let before = records::run(&self.barn, &run.id)?.map(|(before, _)| before).unwrap_or_default();
+/// What a change of its state has done to a run.
+struct Transition {
+    run: runi_telemetry::Run,
+    /// The attempt that has ended with it.
+    attempt: Option<Attempt>,
+    start: Option<SystemTime>,
+    end: Option<(Cause, SystemTime)>,
+}
+
+impl Transition {
+    /// `None` if the stored run has the same state.
+    fn of(barn: &Barn, run: &Run, work: Work) -> Result<Option<Self>, BarnError> {
+        let before = records::run(barn, &run.id)?.map(|(before, _)| before).unwrap_or_default();
         if before.state == run.state {
-            return Ok(self.barn.commit(transaction).await?.committed);
+            return Ok(None);
         }
-        let mut told = described(run, work);
+        let told = described(run, work);
         let attempt = told.attempts.get(before.usage.len()).cloned();
         let end = has_ended(run).then(|| (cause(run, attempt.as_ref()), time(run.ended)));
         // A run that ends without an attempt has to start for its receivers, too.
-        let starts = before.attempt == 0 && (run.attempt > 0 || end.is_some());
-        let key = format!("{TOTALS}{}", scenario_key(&told.scenario));
-        let (mut totals, revision) = json::<Totals>(&self.barn, &key)?.unwrap_or_default();
-        if let Some(attempt) = &attempt {
-            totals.add_attempt(attempt, &told.work);
-            let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
-            transaction = cost::charge(&self.barn, transaction, &told, attempt, memory)?;
+        let start = (before.attempt == 0 && (run.attempt > 0 || end.is_some())).then(|| time(run.started.or(run.ended)));
+        Ok(Some(Self { run: told, attempt, start, end }))
+    }
+
+    fn tell(&self, telemetry: &Telemetry) {
+        if let Some(time) = self.start {
+            telemetry.started(&self.run, time);
         }
-        if let Some((cause, time)) = end {
-            totals.add_run(cause, time);
+        match self.end {
+            Some((cause, time)) => telemetry.ended(&self.run, cause, time),
+            None if self.attempt.is_some() => telemetry.repeated(&self.run, SystemTime::now()),
+            None => {}
         }
-        if attempt.is_some() || end.is_some() {
-            transaction = transaction.require(&key, revision).put(&key, encode(&totals)?);
+    }
+}
+
+impl Cluster {
+    /// Commits a transaction that changes a run, and requires its revision. `false` if its conditions do not hold, or if another run has changed
+    /// the same sums at the same time. `work` is what the agent has reported.
+    pub(crate) async fn commit_run(&self, transaction: Transaction, run: &Run, work: Work) -> Result<bool, BarnError> {
+        self.commit_runs(transaction, vec![(run, work)]).await
+    }
+
+    /// The same for several runs, of which at most one ends an attempt. Each transaction that ends a run has to come here.
+    pub(crate) async fn commit_runs(&self, mut transaction: Transaction, runs: Vec<(&Run, Work)>) -> Result<bool, BarnError> {
+        // The totals of scenarios with their revisions, and whether they have changed.
+        let mut sums: BTreeMap<String, ((Totals, u64), bool)> = BTreeMap::new();
+        let mut transitions = Vec::new();
+        for (run, work) in runs {
+            let Some(mut transition) = Transition::of(&self.barn, run, work)? else { continue };
+            let Transition { run: told, attempt, end, .. } = &mut transition;
+            let ((totals, _), has_changed) = match sums.entry(format!("{TOTALS}{}", scenario_key(&told.scenario))) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(place) => {
+                    let stored = json(&self.barn, place.key())?.unwrap_or_default();
+                    place.insert((stored, false))
+                }
+            };
+            if let Some(attempt) = attempt {
+                totals.add_attempt(attempt, &told.work);
+                let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
+                transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
+            }
+            if let Some((cause, time)) = *end {
+                totals.add_run(cause, time);
+            }
+            *has_changed |= attempt.is_some() || end.is_some();
+            // Only agents know the domain.
+            totals.domain().clone_into(&mut told.work.domain);
+            transitions.push(transition);
+        }
+        for (key, ((totals, revision), _)) in sums.into_iter().filter(|(_, (_, has_changed))| *has_changed) {
+            transaction = transaction.require(&key, revision).put(key, encode(&totals)?);
         }
         if !self.barn.commit(transaction).await?.committed {
             return Ok(false);
         }
-        // Only agents know the domain.
-        told.work.domain = totals.domain().to_owned();
-        if starts {
-            self.telemetry.started(&told, time(run.started.or(run.ended)));
-        }
-        match end {
-            Some((cause, time)) => self.telemetry.ended(&told, cause, time),
-            None if attempt.is_some() => self.telemetry.repeated(&told, SystemTime::now()),
-            None => {}
-        }
+        transitions.iter().for_each(|transition| transition.tell(&self.telemetry));
         Ok(true)
     }
 }

@@ -18,6 +18,8 @@ mod gate;
 mod gitops;
 #[cfg(target_os = "linux")]
 mod growth;
+#[cfg(target_os = "linux")]
+mod leaders;
 mod leaving;
 #[cfg(target_os = "linux")]
 mod linearizable;

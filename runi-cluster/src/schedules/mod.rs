@@ -20,6 +20,7 @@ use crate::runs::{cancel, seconds_now};
 use advance::{Runs, advance};
 use prost_types::Timestamp;
 use runi_api::v1::{self as api, Attempt, Order, Run, order, run};
+use runi_telemetry::Work;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,8 +60,8 @@ pub(crate) async fn follow(cluster: Cluster) {
             barn.catch_up().await?;
             let mut is_complete = true;
             for Prepared { transaction, stopped } in prepare(barn, &mut deployments, now)? {
-                let is_stored = barn.commit(transaction).await?.committed;
-                for run in stopped.into_iter().filter(|_| is_stored) {
+                let is_stored = cluster.commit_runs(transaction, stopped.iter().map(|run| (run, Work::default())).collect()).await?;
+                for run in stopped.into_iter().filter(|run| is_stored && !has_ended(run)) {
                     let order = order::Order::Cancel(Attempt { run: run.id, number: run.attempt });
                     cluster.agents.send(&run.agent, Order { order: Some(order) });
                 }
@@ -103,7 +104,7 @@ impl Deployments {
 /// A change of the schedules of one deployment.
 struct Prepared {
     transaction: Transaction,
-    /// The runs whose agents have to be told afterwards.
+    /// The runs that it cancels or skips. Those that wait end with it, and the agents of the others have to be told afterwards.
     stopped: Vec<Run>,
 }
 
@@ -191,12 +192,14 @@ fn prepare_one(
     for (mut run, revision) in active.iter().filter(|(run, _)| changes.cancelled.contains(&run.id)).cloned() {
         cancel(&mut run, STARTED_BY);
         transaction = put_run(transaction.require(run_key(&run.id), revision), &run);
-        stopped.extend(Some(run).filter(|run| run.state() == run::State::Running));
+        stopped.push(run);
     }
-    for run in &changes.runs {
-        transaction = put_run(transaction, run);
-        if !has_ended(run) {
-            transaction = transaction.put(latest_key(run), run.id.clone());
+    for run in changes.runs {
+        transaction = put_run(transaction, &run);
+        if has_ended(&run) {
+            stopped.push(run);
+        } else {
+            transaction = transaction.put(latest_key(&run), run.id);
         }
     }
     Ok(Prepared { transaction, stopped })

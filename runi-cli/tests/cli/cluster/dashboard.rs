@@ -41,7 +41,7 @@ impl Cluster {
     }
 
     /// The status and the text of a page for an account.
-    fn page(&self, account: &str, name: &str) -> (u16, String) {
+    pub(super) fn page(&self, account: &str, name: &str) -> (u16, String) {
         let address = format!("https://{}/dashboard/{name}", self.own_credentials().address);
         let cookie = format!("a=b; __Host-runi={}", self.token_of(account));
         let (status, _, text) = send(&self.browser(), "GET", &address, &[("cookie", &cookie)], "");

@@ -31,7 +31,7 @@ impl Cluster {
         (answer.status().as_u16(), answer.body_mut().read_to_string().unwrap())
     }
 
-    fn metrics(&self) -> String {
+    pub(super) fn metrics(&self) -> String {
         self.scrape(&self.own_credentials().token).1
     }
 
@@ -41,7 +41,7 @@ impl Cluster {
 }
 
 /// The sum of the series that contain all of these texts.
-fn sum(metrics: &str, parts: &[&str]) -> f64 {
+pub(super) fn sum(metrics: &str, parts: &[&str]) -> f64 {
     let series = metrics.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
     series
         .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
