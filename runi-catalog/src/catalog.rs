@@ -35,6 +35,8 @@ pub struct Dataset {
     pub writer: Option<Writer>,
     /// The scenarios of its herd that read it.
     pub readers: BTreeSet<String>,
+    /// Those of [`Self::scenarios`] that use this place only because of an override.
+    pub moved: BTreeSet<String>,
     pub upstream: BTreeSet<usize>,
     pub downstream: BTreeSet<usize>,
 }
@@ -88,8 +90,7 @@ impl Dataset {
 }
 
 /// 16 hexadecimal digits. They are part of the names of pages.
-#[must_use]
-pub fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> String {
+fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> String {
     let hash = blake3::hash([&slug(workspace), &slug(environment), herd, place].join("\0").as_bytes());
     hash.to_hex().chars().take(16).collect()
 }
@@ -162,6 +163,16 @@ impl Catalog {
         catalog
     }
 
+    /// Notes which scenarios use other places than in the catalog that the workspace declares.
+    pub fn note_moves(&mut self, declared: &Self) {
+        let sink = |dataset: &Dataset| dataset.writer.as_ref().map(|writer| writer.sink.clone());
+        for dataset in &mut self.datasets {
+            let before = declared.find(&dataset.id).map(|(_, before)| before).filter(|before| sink(before) == sink(dataset));
+            let stayed: BTreeSet<&String> = before.into_iter().flat_map(Dataset::scenarios).collect();
+            dataset.moved = dataset.scenarios().filter(|scenario| !stayed.contains(scenario)).cloned().collect();
+        }
+    }
+
     /// The position of a dataset, and the dataset.
     #[must_use]
     pub fn find(&self, id: &str) -> Option<(usize, &Dataset)> {
@@ -195,6 +206,7 @@ impl Catalog {
                 columns: Vec::new(),
                 writer: None,
                 readers: BTreeSet::new(),
+                moved: BTreeSet::new(),
                 upstream: BTreeSet::new(),
                 downstream: BTreeSet::new(),
             });

@@ -15,6 +15,6 @@ pub mod pages;
 mod summary;
 pub mod web;
 
-pub use catalog::{Catalog, Column, Dataset, Writer, dataset_id, place};
+pub use catalog::{Catalog, Column, Dataset, Writer, place};
 pub use health::{Health, Outcome};
 pub use summary::summarize;

@@ -3,7 +3,8 @@
 use crate::access::Caller;
 use crate::agents::Agents;
 use crate::barn::{Barn, BarnError, Transaction};
-use crate::catalog::{self, Catalogs};
+use crate::catalog;
+use crate::catalogs::Catalogs;
 use crate::drift;
 use crate::identity::{Authority, Identity};
 use crate::logins::ProviderKeys;
@@ -86,9 +87,12 @@ impl Cluster {
         let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
         if has_ended(run) {
             let summary = runi_catalog::summarize(run);
-            transaction = metadata::remember_run(&self.barn, transaction, &summary)?;
+            let tracks = self.tracks(run).await?;
+            for track in &tracks {
+                transaction = metadata::remember_run(&self.barn, transaction, track, &summary)?;
+            }
             if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
-                transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, &summary)?;
+                transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, &tracks, &summary)?;
             }
         }
         self.commit_run(transaction, run, work).await

@@ -33,6 +33,8 @@
 //! gitops      follows branches
 //! evidence    what the cluster has recorded, for auditors
 //! catalog     what the scenarios of a herd write
+//! catalogs    keeps the catalogs in memory, with the places of overrides
+//! tracks      which runs count for which dataset
 //! metadata    the history of a dataset: runs, contracts and annotations
 //! drift       where the cluster is not as it was declared
 //! runs        the life of a run
@@ -63,6 +65,7 @@ mod backup;
 mod barn;
 mod budgets;
 mod catalog;
+mod catalogs;
 mod cluster;
 mod controller;
 mod cost;
@@ -97,6 +100,7 @@ mod secrets;
 mod server;
 mod tidy;
 mod tokens;
+mod tracks;
 mod usage;
 mod vault;
 
@@ -284,6 +288,7 @@ impl Server {
         }
         tokio::spawn(controller::control(cluster.clone()));
         tokio::spawn(schedules::follow(cluster.clone()));
+        tokio::spawn(catalogs::keep_ready(cluster.clone()));
         if let Some(growth) = options.growth.clone() {
             tokio::spawn(growth::grow(cluster.clone(), growth));
         }

@@ -1,11 +1,12 @@
 //! The history of a dataset: the runs of its scenario, the contracts that it has had, and the notes of people. It stays for a while when a
 //! scenario is removed, so a rollback brings it back.
 
-use crate::barn::{Barn, BarnError, Transaction};
+use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::status;
 use crate::deployment::{Declared, Deployment};
-use crate::records::{ALL, DEPLOYMENTS, RESULTS, from_json, message, new_ids, scenario_path};
+use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, from_json, message, new_ids, scenario_path};
 use crate::runs::{WHOSE_OUTPUT, now};
+use crate::tracks;
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{Annotation, ContractVersion, QuarantinedRow, Run, RunSummary};
@@ -44,8 +45,8 @@ struct Annotations {
     annotations: Vec<Annotation>,
 }
 
-fn history_prefix(scenario_path: &str) -> String {
-    format!("{HISTORY}{scenario_path}/")
+fn history_prefix(track: &str) -> String {
+    format!("{HISTORY}{track}/")
 }
 
 fn contracts_prefix(dataset: &str) -> String {
@@ -56,28 +57,27 @@ fn annotations_key(dataset: &str) -> String {
     format!("annotations/{dataset}")
 }
 
-/// Adds a run that has ended to the history of its scenario, and removes the oldest ones.
-pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, run: &RunSummary) -> Result<Transaction, BarnError> {
-    let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
-    let prefix = history_prefix(&path);
+/// Adds a run that has ended to one of its tracks, and removes the oldest ones.
+pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, track: &str, run: &RunSummary) -> Result<Transaction, BarnError> {
+    let (prefix, result) = (history_prefix(track), format!("{RESULTS}{track}"));
     // Runs that end at the same time remove the same one, so there may be several too many.
     for old in barn.list_back(&prefix, "", KEPT_RUNS + 10)?.into_iter().skip(KEPT_RUNS - 1) {
         transaction = transaction.remove(old.key);
     }
     // A run that was cancelled, or that another one has replaced, says nothing about the data.
-    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(barn, run)? {
-        transaction = transaction.put(format!("{RESULTS}{path}"), run.encode_to_vec());
+    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(run, barn.get(&result)?)?
+    {
+        transaction = transaction.put(result, run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
 }
 
-/// Whether a run has found nothing new after a success. It must not hide the rows that this one has quarantined.
-fn is_idle(barn: &Barn, run: &RunSummary) -> Result<bool, BarnError> {
+/// Whether a run has found nothing new after the `last` result, a success. It must not hide the rows that this one has quarantined.
+fn is_idle(run: &RunSummary, last: Option<Entry>) -> Result<bool, BarnError> {
     let is_good = |run: &RunSummary| run.state() == State::Succeeded && run.checks.iter().all(|check| check.holds);
     if !is_good(run) || run.rows_read > 0 {
         return Ok(false);
     }
-    let last = barn.get(&format!("{RESULTS}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario)))?;
     Ok(last.map(|entry| message(&entry)).transpose()?.is_some_and(|last| is_good(&last) && last.rows_quarantined > 0))
 }
 
@@ -87,7 +87,9 @@ fn examples_key(run: &Run) -> String {
 
 /// Replaces the examples of the quarantined rows of a scenario with those of a run.
 pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<QuarantinedRow>) -> Result<(), BarnError> {
-    if is_idle(barn, &runi_catalog::summarize(run))? {
+    let result = format!("{RESULTS}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
+    let results = barn.list(&tracks::moved_prefix(&result), "", ALL)?.0.into_iter().chain(barn.get(&result)?);
+    if is_idle(&runi_catalog::summarize(run), results.max_by_key(|entry| entry.revision))? {
         return Ok(());
     }
     let (key, examples) = (examples_key(run), Examples { run: run.id.clone(), rows });
@@ -111,11 +113,11 @@ pub(crate) fn examples(barn: &Barn, run: &Run) -> Result<Vec<QuarantinedRow>, Ba
     Ok(stored.filter(|examples| examples.run == run.id).unwrap_or_default().rows)
 }
 
-/// The runs of the scenarios of a dataset, newest first. `before` is the id of a run, or empty.
+/// The runs that have used a dataset, newest first. `before` is the id of a run, or empty.
 pub(crate) fn runs(barn: &Barn, catalog: &Catalog, dataset: &Dataset, before: &str, limit: usize) -> Result<Vec<RunSummary>, BarnError> {
     let mut newest = BTreeMap::new();
-    for scenario in dataset.scenarios() {
-        let prefix = history_prefix(&scenario_path(&catalog.workspace, &catalog.environment, &dataset.herd, scenario));
+    for track in dataset.scenarios().flat_map(|scenario| tracks::of_dataset(catalog, dataset, scenario)) {
+        let prefix = history_prefix(&track);
         let before = if before.is_empty() { String::new() } else { format!("{prefix}{before}") };
         for entry in barn.list_back(&prefix, &before, limit)? {
             newest.insert(entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), entry);
@@ -160,7 +162,7 @@ pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersio
     barn.list_back(&contracts_prefix(dataset), "", KEPT_CONTRACTS)?.iter().map(message).collect()
 }
 
-/// The keys of the runs of scenarios that are not deployed any more, and have not run for long.
+/// The keys of the runs of tracks that have had no run for long, except those of deployed scenarios.
 pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
     let mut deployed = BTreeSet::new();
     for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
@@ -168,15 +170,15 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
         deployed.extend(scenarios.iter().map(|(name, scenario)| scenario_path(&workspace, &environment, &scenario.herd, name)));
     }
     let (mut unused, mut before) = (Vec::new(), String::new());
-    // Only the newest run of each scenario is read.
+    // Only the newest run of each track is read.
     while let Some(newest) = barn.list_back(HISTORY, &before, 1)?.pop() {
         let run: RunSummary = message(&newest)?;
-        let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
-        before = history_prefix(&path);
-        if !deployed.contains(&path) && run.time.and_then(|time| SystemTime::try_from(time).ok()).is_none_or(|time| time + KEPT_TIME < now)
+        let (track, _) = newest.key.strip_prefix(HISTORY).and_then(|rest| rest.rsplit_once('/')).unwrap_or_default();
+        before = history_prefix(track);
+        if !deployed.contains(track) && run.time.and_then(|time| SystemTime::try_from(time).ok()).is_none_or(|time| time + KEPT_TIME < now)
         {
             unused.extend(barn.list(&before, "", ALL)?.0.into_iter().map(|entry| entry.key));
-            unused.push(format!("{RESULTS}{path}"));
+            unused.extend([RESULTS, DELIVERED].map(|kind| format!("{kind}{track}")));
         }
     }
     Ok(unused)

@@ -14,7 +14,7 @@ use runi_lang::workspace::OpenError;
 use runi_lang::workspace::herd::{Herd, parse_bytes, parse_cpu};
 use runi_model::ir::Resources;
 use runi_sbom::{Compiled, ContentsError};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 use tonic::Status;
 
@@ -31,6 +31,27 @@ pub(crate) fn active(barn: &Barn, workspace: &str, environment: &str) -> Result<
     let now = Timestamp::from(SystemTime::now()).seconds;
     overrides.retain(|one| one.until.is_some_and(|until| until.seconds > now));
     Ok((overrides, entry.revision))
+}
+
+/// The names and values of the variables that runs get, by herd.
+pub(crate) type Variables = BTreeMap<String, Vec<(String, String)>>;
+
+/// Those of the runs that start now.
+pub(crate) fn variables(barn: &Barn, workspace: &str, environment: &str) -> Result<Variables, BarnError> {
+    let mut variables = Variables::new();
+    for one in active(barn, workspace, environment)?.0 {
+        let Some(variable) = one.variable() else { continue };
+        one.herds.into_iter().for_each(|herd| variables.entry(herd).or_default().push(variable.clone()));
+    }
+    Ok(variables)
+}
+
+/// Those that a run has got. If it has never started, those that it would get now.
+pub(crate) fn variables_of(barn: &Barn, run: &Run) -> Result<Vec<(String, String)>, BarnError> {
+    if run.attempt > 0 {
+        return Ok(run.overrides.iter().filter_map(Override::variable).collect());
+    }
+    Ok(variables(barn, &run.workspace, &run.environment)?.remove(&run.herd).unwrap_or_default())
 }
 
 /// Gives a run its overrides and its limits.

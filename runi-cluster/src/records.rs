@@ -43,6 +43,8 @@
 //! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
 //! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | what a scenario has used on a day |
+//!
+//! In `delivered`, `history` and `results`, a run that an override has moved has `SCENARIO@DATASET` instead: see [`crate::tracks`].
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use prost::Message;
@@ -66,6 +68,7 @@ pub(crate) const SECRETS: &str = "secrets/";
 pub(crate) const DEPLOYMENTS: &str = "deployments/";
 pub(crate) const DELIVERED: &str = "delivered/";
 pub(crate) const RESULTS: &str = "results/";
+pub(crate) const OVERRIDES: &str = "overrides/";
 pub(crate) const ACCOUNTS: &str = "accounts/";
 pub(crate) const HERDS: &str = "herds/";
 pub(crate) const ARTIFACTS: &str = "artifacts/";
@@ -106,7 +109,7 @@ pub(crate) fn release_prefix(workspace: &str, environment: &str) -> String {
 }
 
 pub(crate) fn overrides_key(workspace: &str, environment: &str) -> String {
-    format!("overrides/{}/{}", slug(workspace), slug(environment))
+    format!("{OVERRIDES}{}/{}", slug(workspace), slug(environment))
 }
 
 pub(crate) fn repository_key(workspace: &str, environment: &str) -> String {
@@ -184,7 +187,7 @@ pub(crate) fn has_ended(run: &Run) -> bool {
     !matches!(run.state(), State::Waiting | State::Running)
 }
 
-/// Adds a run to a transaction.
+/// Adds a run to a transaction. If the run has ended, commit it with `Cluster::commit_runs`, which counts it.
 pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
     let queue = format!("{QUEUE}{}", run.id);
     let transaction = transaction.put(run_key(&run.id), run.encode_to_vec());

@@ -7,13 +7,12 @@ use crate::access::Caller;
 use crate::audit::{only, record_for};
 use crate::catalog;
 use crate::cluster::status;
-use crate::deployment::Deployment;
 use crate::metadata;
-use crate::records::{ALL, DEPLOYMENTS, from_json};
+use crate::records::deployment_key;
 use runi_api::v1 as api;
 use runi_catalog::{Catalog, Dataset};
 use runi_lang::workspace::Permission;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -35,26 +34,26 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::ListDatasetsRequest { herd, page_size: size, page_token } = request.into_inner();
         let after = position(&page_token).ok_or_else(|| Status::invalid_argument("`page_token` is not from an earlier answer"))?;
-        let barn = &self.0.barn;
-        barn.catch_up().await.map_err(status)?;
+        let catalogs = self.current_catalogs().await?;
         if !herd.is_empty() {
             self.0.require(&caller, Permission::ReadCatalog, &herd).await?;
         }
         let (mut datasets, mut last) = (Vec::new(), String::new());
-        for entry in barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0.iter().filter(|entry| entry.key.as_str() >= after.0) {
-            let deployment: Deployment = from_json(entry).map_err(status)?;
-            for (name, deployed) in &deployment.scenarios {
-                let is_wanted = (entry.key.as_str(), name.as_str()) >= (after.0, after.1) && (herd.is_empty() || deployed.herd == herd);
-                if !is_wanted || !self.can(&caller, Permission::ReadCatalog, &deployed.herd)? {
-                    continue;
-                }
-                let own = catalog::datasets(barn, &deployment, name, deployed).map_err(status)?.into_iter().enumerate();
-                for (sink, dataset) in own.filter(|(sink, _)| (entry.key.as_str(), name.as_str(), *sink) > after) {
+        let readable = self.herds_with(&caller, Permission::ReadCatalog, &catalogs)?;
+        let is_wanted = |dataset: &&Dataset| readable.contains(&dataset.herd) && (herd.is_empty() || dataset.herd == herd);
+        for catalog in &catalogs {
+            let key = deployment_key(&catalog.workspace, &catalog.environment);
+            let mut written: BTreeMap<&str, Vec<&Dataset>> = BTreeMap::new();
+            for dataset in catalog.datasets.iter().filter(is_wanted) {
+                dataset.writer.iter().for_each(|writer| written.entry(&writer.scenario).or_default().push(dataset));
+            }
+            for (name, own) in written {
+                for (sink, dataset) in own.into_iter().enumerate().filter(|(sink, _)| (key.as_str(), name, *sink) > after) {
                     if datasets.len() == page_size(size) {
                         return Ok(Response::new(api::ListDatasetsResponse { datasets, next_page_token: last }));
                     }
-                    datasets.push(dataset);
-                    last = format!("{}/{name}/{sink}", entry.key);
+                    datasets.push(catalog::described(&self.0.barn, catalog, dataset).map_err(status)?);
+                    last = format!("{key}/{name}/{sink}");
                 }
             }
         }

@@ -283,6 +283,8 @@ impl ClusterService {
         let action = format!("applied {} of `{}` in `{}`", plan.artifact, plan.workspace, plan.environment);
         let readers = needs.into_iter().map(|(herd, _)| herd);
         let transaction = record_approved(transaction, readers, &demands, &caller.name, &action, &detail).map_err(status)?;
+        // So the first page after the change need not read the artifact again.
+        self.0.catalogs.offer(&plan.artifact, declared.catalog);
         if self.start(transaction, &runs, key.as_ref()).await? {
             return Ok(Applied::Started(runs));
         }

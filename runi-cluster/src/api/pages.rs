@@ -7,7 +7,8 @@ use crate::artifacts::blocking;
 use crate::catalog::outcomes;
 use crate::cluster::status;
 use crate::metadata;
-use crate::records::{self, ALL, HERDS, from_json, scenario_path};
+use crate::overrides::{variables, variables_of};
+use crate::records::{self, ALL, HERDS, from_json};
 use crate::roles::StoredHerd;
 use crate::runs::{reserved, seconds_now};
 use crate::schedules;
@@ -34,11 +35,6 @@ struct View {
     /// The herds with datasets whose catalogs it may read, and those whose runs it may read.
     datasets: BTreeSet<String>,
     runs: BTreeSet<String>,
-}
-
-/// Names the scenario that writes a dataset, as [`outcomes`] does.
-fn writer_path(catalog: &Catalog, dataset: &Dataset) -> Option<String> {
-    Some(scenario_path(&catalog.workspace, &catalog.environment, &dataset.herd, &dataset.writer.as_ref()?.scenario))
 }
 
 impl ClusterService {
@@ -110,7 +106,10 @@ impl View {
                     true => metadata::examples(&service.0.barn, &run).map_err(status)?,
                     false => Vec::new(),
                 };
-                pages::run(site, &run, self.catalogs.iter().find(is_own).map(AsRef::as_ref), &examples)
+                // With other values, it may have written other places than those to which the catalog would link.
+                let now = variables(&service.0.barn, &run.workspace, &run.environment).map_err(status)?.remove(&run.herd);
+                let is_alike = now.unwrap_or_default() == variables_of(&service.0.barn, &run).map_err(status)?;
+                pages::run(site, &run, self.catalogs.iter().find(is_own).filter(|_| is_alike).map(AsRef::as_ref), &examples)
             }
             Name::Cost => {
                 let by = if parameter(query, "by") == "dataset" { Level::Dataset } else { Level::Scenario };
@@ -122,9 +121,9 @@ impl View {
         })
     }
 
-    /// The outcomes of all scenarios, as the caller may see them.
-    fn outcomes(&self) -> Result<BTreeMap<String, Outcome>, Status> {
-        let mut outcomes = outcomes(&self.service.0.barn).map_err(status)?;
+    /// The outcomes of all datasets by their ids, as the caller may see them.
+    fn outcomes(&self) -> Result<BTreeMap<&str, Outcome>, Status> {
+        let mut outcomes = outcomes(&self.service.0.barn, &self.catalogs).map_err(status)?;
         for outcome in outcomes.values_mut() {
             outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| !self.runs.contains(&last.herd));
         }
@@ -134,10 +133,8 @@ impl View {
             for dataset in &catalog.datasets {
                 let seconds =
                     dataset.writer.as_ref().and_then(|writer| Some(states.get(&writer.scenario)?.lateness(writer.schedule.as_ref()?, now)));
-                if let Some((seconds, path)) =
-                    seconds.filter(|seconds| *seconds > 0).and_then(|seconds| Some((seconds, writer_path(catalog, dataset)?)))
-                {
-                    outcomes.entry(path).or_default().late = Some(Duration::from_secs(seconds));
+                if let Some(outcome) = outcomes.get_mut(dataset.id.as_str()) {
+                    outcome.late = seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs);
                 }
             }
         }
@@ -151,7 +148,7 @@ impl View {
             rows.extend(catalog.datasets.iter().filter(|dataset| self.datasets.contains(&dataset.herd)).map(|dataset| Row {
                 catalog,
                 dataset,
-                outcome: writer_path(catalog, dataset).and_then(|path| outcomes.get(&path)).unwrap_or(&unknown),
+                outcome: outcomes.get(dataset.id.as_str()).unwrap_or(&unknown),
             }));
         }
         Ok(render(&rows))
@@ -161,7 +158,7 @@ impl View {
         let barn = &self.service.0.barn;
         let (catalog, at, dataset) = self.service.known_dataset(&self.catalogs, id, &self.caller)?;
         let (outcomes, unknown) = (self.outcomes()?, Outcome::default());
-        let outcome = |dataset: &Dataset| writer_path(catalog, dataset).and_then(|path| outcomes.get(&path)).unwrap_or(&unknown);
+        let outcome = |dataset: &Dataset| outcomes.get(dataset.id.as_str()).unwrap_or(&unknown);
         let runs = if self.runs.contains(&dataset.herd) { RUNS_OF_DATASET } else { 0 };
         let history = History {
             runs: metadata::runs(barn, catalog, dataset, "", runs).map_err(status)?,

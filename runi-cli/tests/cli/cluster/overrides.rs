@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use super::tokens::two_herds;
+use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
 pub(super) fn in_seconds(seconds: u64) -> String {
@@ -100,4 +101,49 @@ Scenario: daily
     cluster.text(root, &["config", "set", "b", "two", "--until", &until]);
     cluster.says(root, &["config", "unset", "a"], 1, "a run could get only `b`");
     ["b", "a"].iter().for_each(|name| drop(cluster.text(root, &["config", "unset", name])));
+}
+
+#[test]
+fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
+    let space = two_herds("reader = [\"@rita\"]");
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[vars]\nfrom = \"data\"\nto = \"ours\"\n");
+    let source = "Scenario: ours\n  @source(type=csv, path=\"";
+    space.replace("features/all.dsl", &format!("{source}data"), &format!("{source}${{from}}"));
+    space.replace("features/all.dsl", "out/ours.csv", "out/${to}.csv");
+    space.write("spare/rows.csv", "id\n5\n6\n");
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    cluster.add_account(root, "rita");
+    let json =
+        |arguments: &[&str]| -> Value { serde_json::from_str(&cluster.text(root, &[arguments, &["--format", "json"]].concat())).unwrap() };
+    let listed = || {
+        let dataset = &json(&["catalog", "--herd", "team"])[0];
+        format!("{} {}", dataset["place"].as_str().unwrap(), dataset["lastSuccess"]["rows"])
+    };
+    let runs = |dataset: &str| json(&["catalog", dataset])["runs"].as_array().unwrap().len();
+    let input = |place: &str| json(&["catalog", place])["details"]["upstream"][0].as_str().unwrap().to_owned();
+    let until = in_seconds(3600);
+
+    // The output stays where it is, so both runs count for it.
+    cluster.text(root, &["config", "set", "from", "spare", "--until", &until]);
+    cluster.text(root, &["trigger", "ours", "--wait"]);
+    assert_eq!((listed().as_str(), runs("out/ours.csv"), runs(&input("out/ours.csv"))), ("out/ours.csv 2", 2, 1));
+
+    cluster.text(root, &["config", "set", "to", "moved", "--until", &until]);
+    assert_eq!(listed(), "out/moved.csv null");
+    space.write("spare/rows.csv", "id\n5\n6\n7\n");
+    cluster.text(root, &["trigger", "ours", "--wait"]);
+    assert_eq!((listed().as_str(), runs("out/moved.csv"), runs(&input("out/moved.csv"))), ("out/moved.csv 3", 1, 2));
+    let page = cluster.page("rita", "").1;
+    assert!(["out/moved.csv", "spare/rows.csv", "<b>1</b> Good"].iter().all(|part| page.contains(part)), "{page}");
+    assert!(["out/ours.csv", "data/rows.csv", "theirs"].iter().all(|part| !page.contains(part)), "{page}");
+    std::fs::remove_file(space.path("spare/rows.csv")).unwrap();
+    assert!(!cluster.run(root, &["trigger", "ours", "--wait"]).status.success());
+    assert!(cluster.page("rita", "").1.contains("<b>1</b> Failed"));
+
+    // The declared places know nothing of the runs that went elsewhere.
+    ["to", "from"].iter().for_each(|name| drop(cluster.text(root, &["config", "unset", name])));
+    assert_eq!((listed().as_str(), runs("out/ours.csv"), runs(&input("out/ours.csv"))), ("out/ours.csv 2", 2, 1));
+    assert!(cluster.page("rita", "").1.contains("<b>1</b> Good"));
 }
