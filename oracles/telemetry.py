@@ -131,16 +131,28 @@ def check_lineage(events, directory):
 
 
 def check_dashboard(address):
-    """Each query has an answer."""
+    """Each variable has values, and each query has an answer with the labels of its legend."""
     values = {"$__rate_interval": "5m", "$__range": "1h", "$job": "runi", "$herd": ".*", "$domain": ".*", "$environment": ".*"}
-    panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
-    queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
-    for query in queries:
+    dashboard = json.loads((MONITORING / "dashboard.json").read_text())
+    ask = lambda path, fields: json.loads(get(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(fields)}"))["data"]
+    for variable in dashboard["templating"]["list"]:
+        if variable["type"] == "query":
+            metric, label = re.fullmatch(r"label_values\((\w+), (\w+)\)", variable["query"]).groups()
+            eventually(variable["query"], lambda: ask(f"label/{label}/values", {"match[]": metric}))
+    targets = [(panel, target) for panel in dashboard["panels"] for target in panel.get("targets", [])]
+    for panel, target in targets:
+        # Without this, Grafana does not say whose bar it is if there is only one.
+        assert panel["type"] != "bargauge" or "displayName" in panel["fieldConfig"]["defaults"], panel["title"]
+        query = target["expr"]
         for name, value in values.items():
             query = query.replace(name, value)
-        url = f"http://{address}/api/v1/query?{urllib.parse.urlencode({'query': query})}"
-        eventually(query, lambda: json.loads(get(url))["data"]["result"])
-    return len(queries)
+        path = "query" if target["instant"] else "query_range"
+        fields = lambda: {"query": query, "start": time.time() - 60, "end": time.time(), "step": 2}
+        series = eventually(query, lambda: ask(path, fields())["result"])
+        # The slice of the run itself has no step.
+        labels = set(re.findall(r"{{(\w+)}}", target.get("legendFormat", ""))) - {"step"}
+        assert all(labels <= one["metric"].keys() for one in series), (panel["title"], series)
+    return len(targets)
 
 
 def check_focus(path, total):
