@@ -1,13 +1,16 @@
 """Measures what telemetry costs: `python benches/telemetry.py --runi target/release/runi`.
 
-Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. The difference does not depend on the
-number of rows, so it also says from which duration on it is less than 2 % of a run.
+Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. It does so with the few rows of the sample, and
+then with so many generated rows that a run takes about a second.
 """
 
 import argparse
-import http.server
+import math
 import os
+import re
 import resource
+import selectors
+import socket
 import statistics
 import subprocess
 import tempfile
@@ -15,18 +18,41 @@ import threading
 import time
 from pathlib import Path
 
+PATHS = {b"/v1/traces", b"/v1/logs", b"/api/v1/lineage", b"/metrics"}
 
-class Receiver(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
-        self.rfile.read(int(self.headers["content-length"]))
-        self.send_response(200)
-        self.send_header("content-length", "0")
-        self.end_headers()
 
-    do_PUT = do_POST
+class Receiver:
+    """Answers at once, and keeps connections open as collectors do. It shares the cores with the run, so it must do little: `http.server` starts a
+    thread for each request, and that would count as the cost of telemetry."""
 
-    def log_message(self, *_):
-        pass
+    def __init__(self):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.paths = set()
+        threading.Thread(target=self.serve, daemon=True).start()
+
+    def variables(self):
+        names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OPENLINEAGE_URL", "RUNI_PUSHGATEWAY_URL"]
+        return dict.fromkeys(names, f"http://127.0.0.1:{self.listener.getsockname()[1]}")
+
+    def serve(self):
+        selector = selectors.DefaultSelector()
+        selector.register(self.listener, selectors.EVENT_READ)
+        while True:
+            for (stream, _, _, received), _ in selector.select():
+                if stream is self.listener:
+                    selector.register(stream.accept()[0], selectors.EVENT_READ, bytearray())
+                elif part := stream.recv(1 << 16):
+                    received += part
+                    self.answer(stream, received)
+                else:
+                    selector.unregister(stream).fileobj.close()
+
+    def answer(self, stream, received):
+        head, is_complete, body = bytes(received).partition(b"\r\n\r\n")
+        if is_complete and len(body) == int(re.search(rb"content-length: (\d+)", head)[1]):
+            self.paths.add(head.split(b" ")[1].split(b"/job/")[0])
+            received.clear()
+            stream.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 
 
 def measure(runi, space, variables):
@@ -38,27 +64,59 @@ def measure(runi, space, variables):
     return time.perf_counter() - start[0], cpu() - start[1]
 
 
+def lengthen(runi, space, seconds):
+    """Gives the sample so many orders that its run takes about this time. Returns their number."""
+    rows = 10_000
+    while True:
+        with (space / "data/orders.csv").open("w") as file:
+            file.write("order_id,customer,email,amount,ordered_on\n")
+            # One of 100 has a negative amount, and is quarantined.
+            order = lambda at: f"{at},Name {at},Name{at}@example.com,{at % 500 if at % 100 else -1}.50,2026-01-{at % 28 + 1:02}\n"
+            file.writelines(map(order, range(rows)))
+        took = min(measure(runi, space, {})[0] for _ in range(2))
+        if took > 0.9 * seconds:
+            return rows
+        rows = round(rows * seconds / took)
+
+
+def compare(title, runi, space, receiver, rounds):
+    def pair(number):
+        # They take turns, also in who is first, so that a busy machine slows down both.
+        order = -1 if number % 2 else 1
+        receiver.paths.clear()
+        times = [measure(runi, space, variables) for variables in [{}, receiver.variables()][::order]][::order]
+        assert receiver.paths == PATHS, receiver.paths
+        return times
+
+    print(title)
+    pair(0)
+    pairs = [pair(number) for number in range(rounds)]
+    # With a confidence of 95 %, the true median lies between the differences at this place from both ends.
+    edge = max(round(rounds / 2 - 0.98 * math.sqrt(rounds)) - 1, 0)
+    for at, name in enumerate(["wall time", "CPU time"]):
+        without = statistics.median(plain[at] for plain, _ in pairs)
+        differences = sorted(told[at] - plain[at] for plain, told in pairs)
+        more, low, high = statistics.median(differences), differences[edge], differences[-1 - edge]
+        print(f"  {name}: {without:.3f} s without telemetry, {more * 1000:+.1f} ms with it", end=" ")
+        print(f"({more / without:+.1%}; from {low / without:+.1%} to {high / without:+.1%} with 95 % confidence)")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runi", type=lambda path: Path(path).resolve(), required=True)
-    parser.add_argument("--workspace", type=Path, help="another workspace than that of `runi init`")
+    parser.add_argument("--workspace", type=Path, help="measures only this workspace, with its own data")
     parser.add_argument("--rounds", type=int, default=51)
+    parser.add_argument("--seconds", type=float, default=1, help="how long the long run takes; 0 leaves it out")
     options = parser.parse_args()
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OPENLINEAGE_URL", "RUNI_PUSHGATEWAY_URL"]
-    receivers = dict.fromkeys(names, f"http://127.0.0.1:{server.server_port}")
+    runi, receiver = options.runi, Receiver()
+    if options.workspace:
+        return compare(options.workspace, runi, options.workspace, receiver, options.rounds)
     with tempfile.TemporaryDirectory() as temporary:
-        subprocess.run([options.runi, "init", "orders"], cwd=temporary, capture_output=True, check=True)
-        space = options.workspace or Path(temporary) / "orders"
-        measure(options.runi, space, {})
-        # They take turns, so that a busy machine slows down both.
-        rounds = [(measure(options.runi, space, {}), measure(options.runi, space, receivers)) for _ in range(options.rounds)]
-    for at, name in enumerate(["wall time", "CPU time"]):
-        without = statistics.median(plain[at] for plain, _ in rounds)
-        more = statistics.median(told[at] - plain[at] for plain, told in rounds)
-        print(f"{name}: {without:.3f} s without telemetry, {more * 1000:+.1f} ms with it ({more / without:+.1%})")
-        print(f"  this is less than 2 % from {max(more, 0) * 50:.2f} s on")
+        subprocess.run([runi, "init", "orders"], cwd=temporary, capture_output=True, check=True)
+        space = Path(temporary) / "orders"
+        compare("the sample", runi, space, receiver, options.rounds)
+        if options.seconds > 0:
+            compare(f"the sample with {lengthen(runi, space, options.seconds):,} rows", runi, space, receiver, options.rounds)
 
 
 if __name__ == "__main__":
