@@ -138,7 +138,7 @@ async fn execute(
     drop(stdin);
     let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
     let was_cancelled = *cancelled.borrow();
-    let usage = Some(usage::measure("", &groups, cpu));
+    let usage = Some(usage::measure("", &groups.paths, cpu));
     Ok(End { usage, duration, ..End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory) })
 }
 

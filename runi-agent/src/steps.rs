@@ -95,7 +95,7 @@ impl Step {
         #[cfg(unix)]
         crate::run::signal(&child, rustix::process::Signal::CONT);
         async move {
-            let used = usage::measure(&name, &groups, usage::ended(&mut child).await);
+            let used = usage::measure(&name, &groups.paths, usage::ended(&mut child).await);
             let _ = child.wait().await;
             drop(groups);
             let _ = std::fs::remove_file(socket);

@@ -167,3 +167,129 @@ async fn failure(link: &mut (impl AsyncRead + Unpin), used: &mut Option<SliceUsa
         }
     }
 }
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+    use crate::agent::{Connections, Options, lock};
+    use crate::executors::sockets::connect;
+    use runi_api::v1::Certificate;
+    use std::collections::BTreeMap;
+    use std::sync::Mutex;
+    use tempfile::TempDir;
+    use tokio::io::{AsyncReadExt, DuplexStream};
+
+    /// The connections that can still be opened.
+    struct Network(Mutex<std::vec::IntoIter<DuplexStream>>);
+
+    #[tonic::async_trait]
+    impl Connections for Network {
+        fn connect(&self, _: &str) -> Result<tonic::transport::Channel, String> {
+            unreachable!()
+        }
+
+        fn remember(&self, _: &[String]) {}
+
+        fn renew(&self, _: &Certificate) -> bool {
+            false
+        }
+
+        async fn call_agent(&self, _: &Peer) -> io::Result<Box<dyn Link>> {
+            Ok(Box::new(lock(&self.0).next().ok_or_else(|| io::Error::other("no route"))?))
+        }
+
+        async fn accept_agent(&self, _: tokio::net::TcpStream) -> io::Result<(Box<dyn Link>, String)> {
+            unreachable!()
+        }
+    }
+
+    /// Also returns the other ends of the first `N` connections. The first one holds the executor.
+    fn start<const N: usize>() -> (Remote, [DuplexStream; N], TempDir) {
+        let (directory, mut near) = (tempfile::tempdir().unwrap(), Vec::new());
+        let far = std::array::from_fn(|_| {
+            let (one, other) = tokio::io::duplex(4096);
+            near.push(one);
+            other
+        });
+        let options = Options {
+            name: "one".to_owned(),
+            program: PathBuf::new(),
+            directory: directory.path().to_owned(),
+            data: Vec::new(),
+            labels: BTreeMap::new(),
+            taints: Vec::new(),
+            capacity: Resources::default(),
+            engine: || unreachable!(),
+        };
+        let agent = Agent::new(options, Box::new(Network(Mutex::new(near.into_iter()))), &[]).unwrap();
+        let executor = Executor { step: "Pairs".to_owned(), limits: None, agent: "two".to_owned() };
+        let peer = Peer { address: "two:7412".to_owned(), serial: String::new() };
+        (Remote::start(&agent, &Run::default(), 0, &executor, &peer).unwrap(), far, directory)
+    }
+
+    async fn accept(link: &mut DuplexStream) {
+        assert!(matches!(receive(link).await.unwrap(), Hello::Hold { .. }));
+        send(link, &Sign::Alive).await.unwrap();
+    }
+
+    /// The cause and the agent decide that the run starts again, and where.
+    async fn assert_lost(remote: &mut Remote, why: &str) {
+        (&mut remote.holding).await.unwrap();
+        let Loss { reason, cause, agent } = remote.loss().unwrap();
+        assert_eq!(reason, format!("the agent `two` with an executor of its step `Pairs` is lost (two:7412: {why})"));
+        assert_eq!((cause, agent.as_deref()), (Cause::Lost, Some("two")));
+    }
+
+    #[tokio::test]
+    async fn an_agent_that_cannot_be_reached_is_lost() {
+        let (mut remote, [], _directory) = start();
+        assert_lost(&mut remote, "no route").await;
+
+        // It has the executor, but takes no connection for rows.
+        let (mut remote, [mut holding], _directory) = start();
+        accept(&mut holding).await;
+        let _of_run = connect(&remote.socket).await.unwrap();
+        assert_lost(&mut remote, "no route").await;
+    }
+
+    #[tokio::test]
+    async fn a_connection_can_break_after_any_byte() {
+        let mut signs = Vec::new();
+        send(&mut signs, &Sign::Alive).await.unwrap();
+        send(&mut signs, &Sign::Alive).await.unwrap();
+        for length in 0..=signs.len() {
+            let (mut remote, [mut holding], _directory) = start();
+            receive::<Hello>(&mut holding).await.unwrap();
+            holding.write_all(&signs[..length]).await.unwrap();
+            drop(holding);
+            assert_lost(&mut remote, "the connection is closed").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_run_does_not_wait_for_the_rows_of_a_lost_agent() {
+        let (mut remote, [mut holding, mut rows], _directory) = start();
+        accept(&mut holding).await;
+        let mut of_run = connect(&remote.socket).await.unwrap();
+        assert!(matches!(receive(&mut rows).await.unwrap(), Hello::Rows { .. }));
+        rows.write_u8(7).await.unwrap();
+        assert_eq!(of_run.read_u8().await.unwrap(), 7);
+        drop(holding);
+        assert_lost(&mut remote, "the connection is closed").await;
+        // `rows` is still open, as after a cut in the network.
+        assert_eq!(in_time(of_run.read(&mut [0])).await.unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn the_last_messages_count_although_the_connection_is_closed() {
+        let (mut remote, [mut holding], _directory) = start();
+        accept(&mut holding).await;
+        send(&mut holding, &Sign::Used { cpu_ms: 1, throttled_ms: 2, peak_memory: 3 }).await.unwrap();
+        send(&mut holding, &Sign::Failed("it was killed".to_owned())).await.unwrap();
+        drop(holding);
+        let used = (&mut remote.holding).await.unwrap();
+        assert_eq!(used, Some(SliceUsage { step: "Pairs".to_owned(), cpu_ms: 1, throttled_ms: 2, peak_memory: 3 }));
+        let Loss { reason, cause, .. } = remote.loss().unwrap();
+        assert_eq!((reason.as_str(), cause), ("an executor of its step `Pairs` has failed on `two`: it was killed", Cause::Error));
+    }
+}
