@@ -12,7 +12,7 @@ use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{Attempt, Cause, Delivery, OwnPlace, Places, Run, Scenario, Settings, Slice, Telemetry, Totals, TraceParent, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
@@ -122,11 +122,12 @@ impl<'a> Exports<'a> {
         let Some(OpenRun { run, attempt, .. }) = self.open.take() else { return };
         let last = attempt.and(run.attempts.last());
         let (cause, now) = (last.map_or(Cause::Cancelled, |last| last.cause), SystemTime::now());
+        // The receivers answer while the totals are stored.
+        self.telemetry.ended(&run, cause, now);
         self.count(&run, |totals| {
             last.into_iter().for_each(|last| totals.add_attempt(last, &run.work));
             totals.add_run(cause, now);
         });
-        self.telemetry.ended(&run, cause, now);
     }
 
     /// Tells of a run that fails before it starts, because a file or a secret is missing.
@@ -179,7 +180,7 @@ impl<'a> Exports<'a> {
         let mut totals = read_totals(root, &file).filter(|(known, _)| *known == run.scenario).map(|(_, totals)| totals).unwrap_or_default();
         add(&mut totals);
         let path = runi_state::writable_path(root, &file).map_err(io::Error::other);
-        let stored = path.and_then(|path| write(&path, &serde_json::to_vec(&(&run.scenario, &totals))?));
+        let stored = path.and_then(|path| overwrite(&path, serde_json::to_vec(&(&run.scenario, &totals))?).map_err(cannot_write(&path)));
         self.stored = Some(self.stored.take().unwrap_or(Ok(())).and(stored));
         self.telemetry.push(&run.scenario, &totals);
     }
@@ -193,7 +194,7 @@ impl<'a> Exports<'a> {
         let declared: BTreeMap<_, _> = all.filter(|(scenario, _)| self.declared.contains(&scenario.name)).collect();
         let mut metrics = Metrics::default();
         declared.iter().for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
-        write(path, metrics.to_string().as_bytes())
+        runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes()).map_err(cannot_write(path))
     }
 }
 
@@ -213,9 +214,22 @@ fn lock_totals(root: &Path) -> Option<File> {
     file.lock().ok().map(|()| file)
 }
 
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let written = runi_state::write_file(&std::path::absolute(path)?, bytes);
-    written.map_err(|error| io::Error::other(format!("cannot write `{}`: {error}", path.display())))
+/// Does not wait for the disk, which would take longer than all other telemetry. ext4 also waits when a file is renamed over another one.
+/// Readers have the lock, so they never see a part.
+fn overwrite(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
+    let mut file = File::options().create(true).truncate(false).write(true).open(path)?;
+    let before = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
+    if before > MAX_TOTALS {
+        file.set_len(0)?;
+    } else if before > json.len() {
+        // Spaces cover the old end in the same call, so a kill cannot leave it behind the new text.
+        json.resize(before, b' ');
+    }
+    file.write_all(&json)
+}
+
+fn cannot_write(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::other(format!("cannot write `{}`: {error}", path.display()))
 }
 
 fn totals_file(scenario: &Scenario) -> String {

@@ -103,6 +103,7 @@ impl Queue {
 
     /// Works until the process ends.
     fn work(&self, transport: &Transport, joins: bool) {
+        transport.prepare();
         loop {
             let state = self.0.1.wait_while(self.state(), |state| state.waiting.is_empty());
             let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else { continue };

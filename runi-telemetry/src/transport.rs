@@ -6,11 +6,14 @@ use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
+use ureq::config::Config;
 use ureq::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use ureq::http::{HeaderMap, Method, Request};
+use ureq::http::{HeaderMap, Method, Request, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{DefaultConnector, NextTimeout, time};
 use url::{Position, Url};
 
 /// How long a receiver may take for a message.
@@ -19,6 +22,17 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 1024;
 /// The longest pause that a receiver can ask for, in seconds.
 const MAX_RETRY_AFTER: u64 = 60;
+/// The size of each buffer of a connection, in bytes. The headers have to fit. The usual size takes longer to clear than a message to send.
+const BUFFER: usize = 32 << 10;
+
+/// The certificates of the system. They are read once for all receivers.
+static ROOTS: LazyLock<RootCerts> = LazyLock::new(|| {
+    let system = rustls_native_certs::load_native_certs().certs;
+    match system.is_empty() {
+        true => RootCerts::WebPki,
+        false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
+    }
+});
 
 pub(crate) struct Message {
     /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
@@ -45,7 +59,7 @@ pub(crate) struct Http {
     pub url: Url,
     pub headers: HeaderMap,
     pub timeout: Duration,
-    /// It is made for the first message, because reading certificates takes time.
+    /// The thread of the queue makes it, because reading certificates takes time.
     pub agent: OnceLock<ureq::Agent>,
 }
 
@@ -83,6 +97,13 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
+    /// Does now what would delay the first message. This one often comes when a command is about to end.
+    pub(crate) fn prepare(&self) {
+        if let Self::Http(http) = self {
+            http.agent();
+        }
+    }
+
     pub(crate) fn send(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Http(http) => http.send(message),
@@ -102,7 +123,7 @@ impl Http {
         let request = Request::builder().method(self.method.clone()).uri(url.as_str()).body(message.body.as_slice());
         let mut request = request.map_err(Failure::lasting)?;
         *request.headers_mut() = self.headers.clone();
-        let mut answer = self.agent.get_or_init(|| self.connect()).run(request).map_err(Failure::transient)?;
+        let mut answer = self.agent().run(request).map_err(Failure::transient)?;
         // The connection can be used again only after the body was read.
         let body = answer.body_mut().read_to_vec().unwrap_or_default();
         let (status, is_otlp) = (answer.status(), self.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == otlp::CONTENT_TYPE));
@@ -119,14 +140,25 @@ impl Http {
         Err(Failure { reason: format!("the answer is {status}"), retry_after: is_transient.then_some(pause) })
     }
 
-    fn connect(&self) -> ureq::Agent {
-        let system = if self.url.scheme() == "https" { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
-        let roots = match system.is_empty() {
-            true => RootCerts::WebPki,
-            false => RootCerts::Specific(Arc::new(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())),
-        };
-        let config = ureq::Agent::config_builder().timeout_global(Some(self.timeout)).max_redirects(0).http_status_as_error(false);
-        config.tls_config(TlsConfig::builder().root_certs(roots).build()).build().into()
+    fn agent(&self) -> &ureq::Agent {
+        self.agent.get_or_init(|| {
+            let roots = if self.url.scheme() == "https" { ROOTS.clone() } else { RootCerts::WebPki };
+            let config = ureq::Agent::config_builder().timeout_global(Some(self.timeout)).max_redirects(0).http_status_as_error(false);
+            let config = config.input_buffer_size(BUFFER).output_buffer_size(BUFFER);
+            let config = config.tls_config(TlsConfig::builder().root_certs(roots).build()).build();
+            ureq::Agent::with_parts(config, DefaultConnector::default(), InThisThread)
+        })
+    }
+}
+
+/// With a timeout, `ureq` starts a thread for each request to look up the host. The system limits this time, too, and no run waits for it.
+#[derive(Debug)]
+struct InThisThread;
+
+impl Resolver for InThisThread {
+    fn resolve(&self, uri: &Uri, config: &Config, mut timeout: NextTimeout) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        timeout.after = time::Duration::NotHappening;
+        DefaultResolver::default().resolve(uri, config, timeout)
     }
 }
 

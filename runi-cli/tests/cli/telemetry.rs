@@ -160,6 +160,21 @@ fn the_file_with_metrics_has_the_scenarios_that_exist() {
 }
 
 #[test]
+fn counters_go_on_after_a_damaged_file() {
+    let space = Space::rows("id,name\n1,a\n");
+    let has_counted = |runs: u32| {
+        run(&space, &[("RUNI_METRICS_FILE", "runi.prom")]).exits(0);
+        assert!(space.text("runi.prom").contains(&format!("state=\"succeeded\"}} {runs}\n")), "{}", space.text("runi.prom"));
+    };
+    // Both are longer than what replaces them, and the second one is too large to be read.
+    for length in [100_000, 2_000_000] {
+        space.write(".runi/metrics/dev.copy-rows.json", "x".repeat(length));
+        has_counted(1);
+    }
+    has_counted(2);
+}
+
+#[test]
 fn the_last_messages_are_sent_again_if_the_receiver_allows_it() {
     let space = Space::rows("id,name\n1,a\n");
     let receiver = Receiver::answering(&[
