@@ -8,10 +8,39 @@ use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, SecretOrigin};
 use runi_model::ir::{Format, Location, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, WriteMode};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
 
 /// The name of the quarantine in [`Captured::sinks`].
 pub const INVALID: &str = "invalid";
+
+/// What the sources of a test read.
+#[derive(Debug)]
+pub struct Inputs {
+    /// The directory that has all files.
+    pub root: PathBuf,
+    /// Replaces the locations of sources, by name.
+    pub locations: BTreeMap<String, Location>,
+    /// Removes `root` at the end, if it was made for the test.
+    _temporary: Option<TempDir>,
+}
+
+impl Inputs {
+    /// The files of a workspace.
+    #[must_use]
+    pub fn in_workspace(root: &Path) -> Self {
+        Self { root: root.to_owned(), locations: BTreeMap::new(), _temporary: None }
+    }
+
+    /// An empty directory for generated files.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub fn temporary() -> Result<Self, EngineError> {
+        let directory = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
+        Ok(Self { root: directory.path().to_owned(), locations: BTreeMap::new(), _temporary: Some(directory) })
+    }
+}
 
 /// The output of a run.
 #[derive(Debug)]
@@ -78,7 +107,7 @@ pub enum CaptureError {
 /// A path that never exists.
 const NO_ROWS: &str = ".runi/no-rows";
 
-/// Runs `pipeline` with captured sinks. `inputs` replaces the locations of sources, by name. All sources must be in the directory `root`:
+/// Runs `pipeline` with captured sinks. All sources must be in the root of `inputs`:
 /// the workspace may come from an untrusted author, and a test shows the rows that it reads.
 ///
 /// Thresholds, assertions and alerts are removed, because they are meant for real data. Keyed masks use a fixed, public key, so that
@@ -86,11 +115,12 @@ const NO_ROWS: &str = ".runi/no-rows";
 ///
 /// # Errors
 /// The run fails, or its output cannot be read.
-pub fn capture(pipeline: &Pipeline, inputs: &BTreeMap<String, Location>, root: &Path) -> Result<Captured, CaptureError> {
+pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, CaptureError> {
+    let root = inputs.root.as_path();
     let mut pipeline = pipeline.clone();
     for node in &mut pipeline.nodes {
         let NodeKind::Source(source) = &mut node.kind else { continue };
-        if let Some(location) = inputs.get(&node.name) {
+        if let Some(location) = inputs.locations.get(&node.name) {
             source.location = location.clone();
         } else if source.previous {
             // A test does not depend on what earlier runs have written.

@@ -1,9 +1,10 @@
 //! `Examples:`: runs a step or a scenario on rows from the feature file.
 
-use crate::capture::{Captured, capture, cell_texts};
+use crate::capture::{Captured, Inputs, cell_texts};
+use crate::case::{Case, Expected};
 use crate::diff::{Scope, TableDiff, compare};
 use crate::fill::{ExampleSource, fill};
-use crate::report::{Outcome, TestResult};
+use crate::report::Outcome;
 use crate::table::Table;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema as ArrowSchema, SchemaRef};
@@ -14,7 +15,6 @@ use runi_lang::ast::{
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
-use runi_model::diagnostic::render::LineIndex;
 use runi_model::ir::{ContractBinding, Csv, Format, Location, NodeKind, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_model::types::DataType;
@@ -27,30 +27,7 @@ const ROWS_CONTRACT: &str = "ExampleRows";
 /// Null in the CSV files that are written for examples. With an empty cell, a row of one null would be an empty line.
 const NULL: &str = "\\N";
 
-/// Runs every example of a scenario.
-#[must_use]
-pub fn run_scenario(pipeline: &Pipeline, scenario: &Scenario, lines: &LineIndex<'_>) -> Vec<TestResult> {
-    let run = |example| test_scenario(pipeline, example);
-    scenario.examples.iter().map(|example| result(&pipeline.slug, &pipeline.origin.path, example, lines, run(example))).collect()
-}
-
-/// Runs every example of a reusable step.
-#[must_use]
-pub fn run_step(path: &str, step: &StepDef, lookup: &dyn Lookup, engine: &dyn SqlEngine, lines: &LineIndex<'_>) -> Vec<TestResult> {
-    let run = |example| test_step(path, step, example, lookup, engine);
-    step.examples.iter().map(|example| result(&step.name.value, path, example, lines, run(example))).collect()
-}
-
-fn result(name: &str, path: &str, example: &Examples, lines: &LineIndex<'_>, outcome: Result<Outcome, String>) -> TestResult {
-    TestResult {
-        kind: "example",
-        name: format!("{name}: {}", example.title.value),
-        place: format!("{path}:{}", lines.position(example.range.start()).line),
-        outcome: outcome.unwrap_or_else(|message| Outcome::Broken { message }),
-    }
-}
-
-fn test_scenario(pipeline: &Pipeline, example: &Examples) -> Result<Outcome, String> {
+pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<Case, String> {
     let (mut names, mut sources) = (Vec::new(), Vec::new());
     for node in &pipeline.nodes {
         let NodeKind::Source(source) = &node.kind else { continue };
@@ -61,13 +38,16 @@ fn test_scenario(pipeline: &Pipeline, example: &Examples) -> Result<Outcome, Str
             table: input_table(example, &node.name, node.id.index() == 0).map(to_table).unwrap_or_default(),
         });
     }
-    let captured = run_with_rows(pipeline, &names, &mut sources)?;
-    let sinks: Vec<&str> =
-        pipeline.sinks.iter().map(|sink| sink.name.as_str()).filter(|name| !captured.quarantines.contains(*name)).collect();
-    compare_outputs(example, &captured, &sinks)
+    case_with_rows(pipeline, example, &names, &mut sources)
 }
 
-fn test_step(path: &str, step: &StepDef, example: &Examples, lookup: &dyn Lookup, engine: &dyn SqlEngine) -> Result<Outcome, String> {
+pub(crate) fn step_case(
+    path: &str,
+    step: &StepDef,
+    example: &Examples,
+    lookup: &dyn Lookup,
+    engine: &dyn SqlEngine,
+) -> Result<Case, String> {
     let (args, inputs) = step_inputs(step, example, lookup)?;
     let feature = feature_with_step(step, example, args, &inputs);
     let lookup = LookupWithInputs { lookup, inputs: &inputs };
@@ -81,22 +61,20 @@ fn test_step(path: &str, step: &StepDef, example: &Examples, lookup: &dyn Lookup
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     let mut sources: Vec<ExampleSource<'_>> =
         inputs.iter().map(|input| ExampleSource { contract: Some(&input.entry.binding.contract), table: input.table.clone() }).collect();
-    let captured = run_with_rows(pipeline, &names, &mut sources)?;
-    compare_outputs(example, &captured, &["rows"])
+    case_with_rows(pipeline, example, &names, &mut sources)
 }
 
-/// Fills the columns that the example omits, and runs the pipeline on the rows.
-fn run_with_rows(pipeline: &Pipeline, names: &[&str], sources: &mut [ExampleSource<'_>]) -> Result<Captured, String> {
+/// Fills the columns that the example omits, and writes the rows to files.
+fn case_with_rows(pipeline: &Pipeline, example: &Examples, names: &[&str], sources: &mut [ExampleSource<'_>]) -> Result<Case, String> {
     fill(sources)?;
-    let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let mut inputs = BTreeMap::new();
+    let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
     for (name, source) in names.iter().zip(sources) {
         let file = format!("{name}.csv");
-        std::fs::write(dir.path().join(&file), source.table.to_csv(NULL)).map_err(|error| error.to_string())?;
+        std::fs::write(inputs.root.join(&file), source.table.to_csv(NULL)).map_err(|error| error.to_string())?;
         let format = Format::Csv(Csv { nulls: vec![NULL.to_owned()], ..Csv::default() });
-        inputs.insert((*name).to_owned(), Location::new(file, format));
+        inputs.locations.insert((*name).to_owned(), Location::new(file, format));
     }
-    capture(pipeline, &inputs, dir.path()).map_err(|error| error.to_string())
+    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Tables(example.clone()) })
 }
 
 /// The input with this name. With `accept_unnamed`, it may also be a table without a name.
@@ -156,11 +134,12 @@ fn step_inputs(step: &StepDef, example: &Examples, lookup: &dyn Lookup) -> Resul
 }
 
 /// Compares each expected table with its sink. A table needs no name if there is only one sink.
-fn compare_outputs(example: &Examples, captured: &Captured, sinks: &[&str]) -> Result<Outcome, String> {
+pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, String> {
+    let sinks: Vec<&str> = captured.sinks.keys().filter(|name| !captured.quarantines.contains(*name)).map(String::as_str).collect();
     let mut differences: Vec<(String, TableDiff)> = Vec::new();
     let mut lacks_rows = false;
     for expected in &example.output {
-        let name = match (&expected.name, sinks) {
+        let name = match (&expected.name, sinks.as_slice()) {
             (Some(name), _) => name.value.as_str(),
             (None, [only]) => only,
             (None, _) => return Err("there is more than one sink: write `Then <sink>` above each table".to_owned()),

@@ -1,40 +1,29 @@
 //! `@golden`: runs a scenario on files and compares its output with a file.
 
-use crate::capture::capture;
+use crate::capture::{Captured, Inputs};
+use crate::case::{Case, Expected};
 use crate::diff::{Scope, compare};
-use crate::report::{Outcome, TestResult};
+use crate::report::Outcome;
 use crate::table::{Table, TableError};
 use arrow::array::RecordBatch;
 use runi_model::ir::{Compression, Csv, Format, GoldenNode, Location, NodeKind, Pipeline};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Runs every golden of a pipeline. With `update`, overwrites those that differ.
-#[must_use]
-pub fn run(pipeline: &Pipeline, root: &Path, update: bool) -> Vec<TestResult> {
-    pipeline
-        .goldens
-        .iter()
-        .map(|golden| TestResult {
-            kind: "golden",
-            name: format!("{} → {}", pipeline.slug, golden.output),
-            place: format!("{}:{}", golden.origin.path, golden.origin.line),
-            outcome: run_golden(pipeline, golden, root, update).unwrap_or_else(|message| Outcome::Broken { message }),
-        })
-        .collect()
-}
-
-fn run_golden(pipeline: &Pipeline, golden: &GoldenNode, root: &Path, update: bool) -> Result<Outcome, String> {
-    let mut inputs = BTreeMap::new();
+pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Result<Case, String> {
+    let mut inputs = Inputs::in_workspace(root);
     for (view, path) in &golden.inputs {
         let declared = pipeline.nodes.iter().find(|node| node.name == *view).and_then(|node| match &node.kind {
             NodeKind::Source(source) => Some(&source.location),
             NodeKind::Rows(_) | NodeKind::Query(_) => None,
         });
-        inputs.insert(view.clone(), location(path, declared)?);
+        inputs.locations.insert(view.clone(), location(path, declared)?);
     }
-    let captured = capture(pipeline, &inputs, root).map_err(|error| error.to_string())?;
+    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone()) })
+}
+
+/// Compares an output with its golden. With `update`, overwrites the golden if it differs.
+pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, update: bool) -> Result<Outcome, String> {
     let (schema, batches) = captured.sinks.get(&golden.sink).ok_or_else(|| format!("unknown sink `{}`", golden.sink))?;
     let is_quarantine = captured.quarantines.contains(&golden.sink);
     // The id of the run in the quarantine is always different.

@@ -4,10 +4,11 @@
 //! alert ([`capture`]). The result is compared with the expected rows, in any order ([`diff`]). [`view`] shows the rows of one step.
 
 pub mod capture;
+pub mod case;
 pub mod diff;
-pub mod example;
+mod example;
 pub mod fill;
-pub mod golden;
+mod golden;
 mod limits;
 pub mod report;
 pub mod suite;

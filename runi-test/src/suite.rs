@@ -1,13 +1,15 @@
 //! Runs the tests of a workspace: the examples of its steps and scenarios, and its goldens.
 
-use crate::report::TestResult;
+use crate::case::Case;
+use crate::report::{Outcome, TestResult};
 use crate::{example, golden};
+use runi_lang::ast::{Examples, StepDef};
 use runi_lang::check::{Lookup, ScenarioFacts};
 use runi_lang::select::{SelectError, select};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::nearest;
-use runi_model::ir::Pipeline;
+use runi_model::ir::{GoldenNode, Pipeline};
 use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -58,33 +60,107 @@ impl Selection {
         Ok(Self { selected: Some(selected), update })
     }
 
-    fn has_step(&self, name: &str) -> bool {
+    #[must_use]
+    pub fn has_step(&self, name: &str) -> bool {
         self.selected.as_ref().is_none_or(|selected| selected.steps.contains(&slug(name)))
     }
 
-    fn has_scenario(&self, name: &str) -> bool {
+    #[must_use]
+    pub fn has_scenario(&self, name: &str) -> bool {
         self.selected.as_ref().is_none_or(|selected| selected.scenarios.contains(&slug(name)))
     }
 }
 
-/// Runs the tests of a checked workspace. `pipelines` has the pipelines of all its scenarios.
-#[must_use]
-pub fn run(workspace: &Workspace, pipelines: &[Pipeline], engine: &dyn SqlEngine, root: &Path, selection: &Selection) -> Vec<TestResult> {
-    let mut results = Vec::new();
-    let lookup = workspace.lookup();
-    for path in workspace.paths().filter(|path| path.ends_with(".dsl")) {
-        let (Some(feature), Some(text)) = (lookup.feature(path), workspace.text(path)) else { continue };
-        let lines = LineIndex::new(&text);
-        for step in feature.steps.iter().filter(|step| selection.has_step(&step.name.value)) {
-            results.extend(example::run_step(path, step, &lookup, engine, &lines));
-        }
-        for scenario in feature.scenarios.iter().filter(|scenario| selection.has_scenario(&scenario.name.value)) {
-            let slug = slug(&scenario.name.value);
-            if let Some(pipeline) = pipelines.iter().find(|pipeline| pipeline.slug == slug) {
-                results.extend(example::run_scenario(pipeline, scenario, &lines));
-                results.extend(golden::run(pipeline, root, selection.update));
+/// A golden or an example.
+#[derive(Debug, Clone)]
+pub struct Test<'a> {
+    /// The scenario's slug or the step's name, then the golden's file or the example's title.
+    pub name: String,
+    /// The feature file, relative to the workspace.
+    pub path: String,
+    pub line: usize,
+    pub definition: Definition<'a>,
+}
+
+#[derive(Debug, Clone)]
+pub enum Definition<'a> {
+    Golden(&'a Pipeline, &'a GoldenNode),
+    ScenarioExample(&'a Pipeline, Examples),
+    StepExample(Box<StepDef>, Examples),
+}
+
+/// The tests of a checked workspace.
+#[derive(Clone, Copy)]
+pub struct Suite<'a> {
+    pub workspace: &'a Workspace,
+    /// The pipelines of all its scenarios.
+    pub pipelines: &'a [Pipeline],
+    pub engine: &'a dyn SqlEngine,
+    pub root: &'a Path,
+}
+
+impl<'a> Suite<'a> {
+    /// The selected tests, in the order of their files.
+    #[must_use]
+    pub fn tests(&self, selection: &Selection) -> Vec<Test<'a>> {
+        let mut tests = Vec::new();
+        let lookup = self.workspace.lookup();
+        for path in self.workspace.paths().filter(|path| path.ends_with(".dsl")) {
+            let (Some(feature), Some(text)) = (lookup.feature(path), self.workspace.text(path)) else { continue };
+            let lines = LineIndex::new(&text);
+            let example_test = |owner: &str, example: &Examples, definition| Test {
+                name: format!("{owner}: {}", example.title.value),
+                path: path.to_owned(),
+                line: lines.position(example.range.start()).line,
+                definition,
+            };
+            for step in feature.steps.iter().filter(|step| selection.has_step(&step.name.value)) {
+                for example in &step.examples {
+                    tests.push(example_test(&step.name.value, example, Definition::StepExample(Box::new(step.clone()), example.clone())));
+                }
+            }
+            for scenario in feature.scenarios.iter().filter(|scenario| selection.has_scenario(&scenario.name.value)) {
+                let slug = slug(&scenario.name.value);
+                let Some(pipeline) = self.pipelines.iter().find(|pipeline| pipeline.slug == slug) else { continue };
+                for example in &scenario.examples {
+                    tests.push(example_test(&slug, example, Definition::ScenarioExample(pipeline, example.clone())));
+                }
+                tests.extend(pipeline.goldens.iter().map(|golden| Test {
+                    name: format!("{slug} → {}", golden.output),
+                    path: golden.origin.path.clone(),
+                    line: golden.origin.line as usize,
+                    definition: Definition::Golden(pipeline, golden),
+                }));
             }
         }
+        tests
     }
-    results
+
+    /// Prepares the pipeline and the inputs of a test.
+    ///
+    /// # Errors
+    /// The message says why the test cannot run.
+    pub fn case(&self, test: &Test<'_>) -> Result<Case, String> {
+        match &test.definition {
+            Definition::Golden(pipeline, golden) => golden::case(pipeline, golden, self.root),
+            Definition::ScenarioExample(pipeline, example) => example::scenario_case(pipeline, example),
+            Definition::StepExample(step, example) => example::step_case(&test.path, step, example, &self.workspace.lookup(), self.engine),
+        }
+    }
+
+    #[must_use]
+    pub fn run_test(&self, test: &Test<'_>, update: bool) -> TestResult {
+        TestResult {
+            kind: if matches!(test.definition, Definition::Golden(..)) { "golden" } else { "example" },
+            name: test.name.clone(),
+            place: format!("{}:{}", test.path, test.line),
+            outcome: self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline, update)),
+        }
+    }
+
+    /// Runs the selected tests.
+    #[must_use]
+    pub fn run(&self, selection: &Selection) -> Vec<TestResult> {
+        self.tests(selection).iter().map(|test| self.run_test(test, selection.update)).collect()
+    }
 }

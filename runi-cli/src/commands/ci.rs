@@ -17,7 +17,7 @@ use runi_lang::workspace::Report;
 use runi_model::diagnostic::render;
 use runi_state as state;
 use runi_test::report::TestResult;
-use runi_test::suite::{self, Selection};
+use runi_test::suite::{Selection, Suite};
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         Vec::new()
     } else {
         let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
-        suite::run(&workspace, &pipelines, &*workspace::engine(), &root, &Selection::default())
+        Suite { workspace: &workspace, pipelines: &pipelines, engine: &*workspace::engine(), root: &root }.run(&Selection::default())
     };
     // Compare the working copy, which is also what is checked and tested.
     let request = args.base.as_ref().map_or(Request::Branch, |base| Request::Since(base.clone()));

@@ -9,7 +9,7 @@ use crate::workspace;
 use clap::Args;
 use runi_sbom::{Artifact, Reference};
 use runi_test::report::{Outcome, TestResult};
-use runi_test::suite::{self, Selection};
+use runi_test::suite::{Selection, Suite};
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -96,5 +96,6 @@ fn test_workspace(
         artifact::use_plan(artifact, &workspace, &mut pipelines)?;
     }
     let selection = Selection::select(&workspace, names, update)?;
-    Ok(Ok(suite::run(&workspace, &pipelines, &*workspace::engine(), &workspace::root(global)?, &selection)))
+    let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*workspace::engine(), root: &workspace::root(global)? };
+    Ok(Ok(suite.run(&selection)))
 }

@@ -1,0 +1,35 @@
+//! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
+
+use crate::capture::{Inputs, capture};
+use crate::report::Outcome;
+use crate::{example, golden};
+use runi_lang::ast::Examples;
+use runi_model::ir::{GoldenNode, Pipeline};
+
+#[derive(Debug)]
+pub struct Case {
+    /// For the example of a reusable step, this is a scenario that only applies the step.
+    pub pipeline: Pipeline,
+    pub inputs: Inputs,
+    pub(crate) expected: Expected,
+}
+
+#[derive(Debug)]
+pub(crate) enum Expected {
+    Golden(GoldenNode),
+    Tables(Examples),
+}
+
+impl Case {
+    /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
+    /// With `update`, a golden that differs is overwritten.
+    #[must_use]
+    pub fn run(&self, pipeline: &Pipeline, update: bool) -> Outcome {
+        let captured = capture(pipeline, &self.inputs).map_err(|error| error.to_string());
+        let outcome = captured.and_then(|captured| match &self.expected {
+            Expected::Golden(golden) => golden::judge(golden, &captured, &self.inputs.root, update),
+            Expected::Tables(example) => example::judge(example, &captured),
+        });
+        outcome.unwrap_or_else(|message| Outcome::Broken { message })
+    }
+}
