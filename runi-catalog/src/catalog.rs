@@ -17,6 +17,8 @@ pub struct Catalog {
     pub workspace: String,
     pub environment: String,
     pub datasets: Vec<Dataset>,
+    /// The scenarios that have gained or lost a dataset through an override.
+    pub moved: BTreeSet<String>,
     by_id: BTreeMap<String, usize>,
 }
 
@@ -37,6 +39,8 @@ pub struct Dataset {
     pub readers: BTreeSet<String>,
     /// Those of [`Self::scenarios`] that use this place only because of an override.
     pub moved: BTreeSet<String>,
+    /// Whether the workspace does not declare it, so that it ends with an override.
+    pub is_temporary: bool,
     pub upstream: BTreeSet<usize>,
     pub downstream: BTreeSet<usize>,
 }
@@ -170,6 +174,13 @@ impl Catalog {
             let before = declared.find(&dataset.id).map(|(_, before)| before).filter(|before| sink(before) == sink(dataset));
             let stayed: BTreeSet<&String> = before.into_iter().flat_map(Dataset::scenarios).collect();
             dataset.moved = dataset.scenarios().filter(|scenario| !stayed.contains(scenario)).cloned().collect();
+            dataset.is_temporary = declared.find(&dataset.id).is_none();
+            self.moved.extend(dataset.moved.iter().cloned());
+        }
+        for before in &declared.datasets {
+            let stayed: BTreeSet<&String> = self.find(&before.id).into_iter().flat_map(|(_, now)| now.scenarios()).collect();
+            let gone: Vec<String> = before.scenarios().filter(|scenario| !stayed.contains(scenario)).cloned().collect();
+            self.moved.extend(gone);
         }
     }
 
@@ -207,6 +218,7 @@ impl Catalog {
                 writer: None,
                 readers: BTreeSet::new(),
                 moved: BTreeSet::new(),
+                is_temporary: false,
                 upstream: BTreeSet::new(),
                 downstream: BTreeSet::new(),
             });

@@ -15,8 +15,7 @@ use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::scalar::Version;
 use runi_sbom::{
-    Artifact, ArtifactError, Check, Commit, Contents, ContentsError, Inputs, Origin, Place, Reference, TestData, Trust, Verification,
-    Which, verify,
+    Artifact, ArtifactError, Check, Commit, Contents, ContentsError, Inputs, Origin, Place, Reference, Trust, Verification, Which, verify,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,17 +65,10 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
     for missing in &contents.missing_secrets {
         shell.status(Tone::Warn, "Cannot run", &format!("{missing} (E0609)"));
     }
-    let TestData { uncommitted, missing } = &contents.test_data;
-    for path in uncommitted {
-        shell.status(Tone::Note, "Included", &format!("the data in `{path}`, because a golden reads it"));
-    }
-    missing.iter().for_each(|missing| shell.status(Tone::Warn, "Cannot test", missing));
+    contents.missing_data.iter().for_each(|missing| shell.status(Tone::Warn, "Cannot test", missing));
     contents.write(&layout)?;
     let artifact = Artifact::open(&Reference::newest(&layout))?;
-    // The record does not cover why data is included or left out.
-    if uncommitted.is_empty() && missing.is_empty() {
-        inputs.remember(contents.inputs, &artifact)?;
-    }
+    inputs.remember(contents.inputs, &artifact)?;
     let files = plural(contents.files as u64, "file");
     shell.status(Tone::Good, "Built", &format!("{} from {files} in {}", name(&artifact), elapsed(start)));
     Ok(Ok(artifact))

@@ -62,16 +62,19 @@ impl Delivered {
 }
 
 /// Forgets the runs of scenarios that are removed, or write other places from now on.
-pub(crate) fn forget(mut transaction: Transaction, known: &Deployment, wanted: &Deployment) -> Transaction {
+pub(crate) fn forget(barn: &Barn, mut transaction: Transaction, known: &Deployment, wanted: &Deployment) -> Result<Transaction, BarnError> {
     let places =
         |deployed: &Deployed| deployed.outputs.iter().map(|output| (output.sink.clone(), output.place.clone())).collect::<Vec<_>>();
     for (name, before) in &known.scenarios {
         if wanted.scenarios.get(name).is_none_or(|after| after.herd != before.herd || places(after) != places(before)) {
             let path = scenario_path(&known.workspace, &known.environment, &before.herd, name);
-            transaction = transaction.remove(format!("{DELIVERED}{path}")).remove(format!("{RESULTS}{path}"));
+            for shared in [DELIVERED, RESULTS].map(|kind| format!("{kind}{path}")) {
+                let (own, _) = barn.list(&tracks::moved_prefix(&shared), "", ALL)?;
+                transaction = own.into_iter().fold(transaction.remove(shared), |transaction, own| transaction.remove(own.key));
+            }
         }
     }
-    transaction
+    Ok(transaction)
 }
 
 /// A dataset or an input, with its last successful run.

@@ -8,7 +8,7 @@ use crate::barn::{BarnError, Entry};
 use crate::cluster::{Cluster, status};
 use crate::deployment::Declared;
 use crate::overrides::{self, Variables};
-use crate::records::{ALL, DEPLOYMENTS, OVERRIDES, from_json};
+use crate::records::{ALL, DEPLOYMENTS, OVERRIDES, UNCREDITED, from_json};
 use runi_api::v1::Run;
 use runi_catalog::Catalog;
 use runi_model::ir::Pipeline;
@@ -42,6 +42,22 @@ struct Key {
     artifact: String,
     environment: String,
     variables: Variables,
+}
+
+impl Key {
+    /// Whether the herd of a run has the places here that these variables give it.
+    fn fits(&self, run: &Run, variables: &[(String, String)]) -> bool {
+        let own = self.variables.get(&run.herd).map(Vec::as_slice).unwrap_or_default();
+        self.artifact == run.artifact && self.environment == run.environment && own == variables
+    }
+}
+
+/// The catalogs of all deployments, in the order of their keys.
+#[derive(Default)]
+pub(crate) struct Current {
+    pub built: Vec<Arc<Catalog>>,
+    /// The deployments whose catalogs cannot be built, and why.
+    pub failed: Vec<(Entry, Status)>,
 }
 
 /// A catalog that is built once, however many wait for it.
@@ -80,6 +96,11 @@ impl Catalogs {
         Ok(source)
     }
 
+    /// What [`Cluster::catalog_for`] gives, if it is built already.
+    pub(crate) fn ready_for(&self, run: &Run, variables: &[(String, String)]) -> Option<Arc<Catalog>> {
+        self.known().slots.iter().filter(|(key, _)| key.fits(run, variables)).find_map(|(_, (slot, _))| slot.get().cloned())
+    }
+
     /// Keeps the catalog of an artifact that somebody has read anyway.
     pub(crate) fn offer(&self, artifact: &str, catalog: Catalog) {
         let key = Key { artifact: artifact.to_owned(), environment: catalog.environment.clone(), variables: Variables::new() };
@@ -91,7 +112,7 @@ impl Catalogs {
 /// Works until the process ends.
 pub(crate) async fn keep_ready(cluster: Cluster) {
     let barn = &cluster.barn;
-    let is_same = |seen| [DEPLOYMENTS, OVERRIDES].iter().all(|keys| barn.changes(seen, keys).is_some_and(|new| new.is_empty()));
+    let is_same = |seen| [DEPLOYMENTS, OVERRIDES, UNCREDITED].iter().all(|keys| barn.changes(seen, keys).is_some_and(|new| new.is_empty()));
     let (mut seen, mut looked) = (None, Instant::now());
     loop {
         let revision = *barn.revisions().borrow();
@@ -99,6 +120,11 @@ pub(crate) async fn keep_ready(cluster: Cluster) {
             looked = Instant::now();
             if let Err(error) = cluster.catalogs().await {
                 tracing::debug!(error = error.message(), "the catalogs are not ready");
+            }
+            if barn.leads()
+                && let Err(error) = cluster.credit_waiting().await
+            {
+                tracing::debug!(%error, "some results are not stored yet");
             }
             cluster.catalogs.known().slots.retain(|_, (_, used)| *used + KEPT > looked);
         }
@@ -108,9 +134,9 @@ pub(crate) async fn keep_ready(cluster: Cluster) {
 }
 
 impl Cluster {
-    /// The catalogs of all deployments, in the order of their keys. Waits for those that are not ready yet.
-    pub(crate) async fn catalogs(&self) -> Result<Vec<Arc<Catalog>>, Status> {
-        let mut catalogs = Vec::new();
+    /// Waits for the catalogs that are not ready yet.
+    pub(crate) async fn catalogs(&self) -> Result<Current, Status> {
+        let mut catalogs = Current::default();
         for entry in self.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
             let read = async {
                 let Source { artifact, workspace, environment } = self.catalogs.source(&entry).map_err(status)?;
@@ -118,9 +144,12 @@ impl Cluster {
                 self.catalog(Key { artifact, environment, variables }).await
             };
             match read.await {
-                Ok(catalog) => catalogs.push(catalog),
+                Ok(catalog) => catalogs.built.push(catalog),
                 // One workspace must not take the catalogs of all others away.
-                Err(error) => tracing::warn!(deployment = entry.key, error = error.message(), "the catalog lacks a deployment"),
+                Err(error) => {
+                    tracing::warn!(deployment = entry.key, error = error.message(), "the catalog lacks a deployment");
+                    catalogs.failed.push((entry, error));
+                }
             }
         }
         Ok(catalogs)
@@ -128,11 +157,8 @@ impl Cluster {
 
     /// A catalog in which the herd of a run has the places that these variables give it.
     pub(crate) async fn catalog_for(&self, run: &Run, variables: Vec<(String, String)>) -> Result<Arc<Catalog>, Status> {
-        let fits = |key: &&Key| {
-            key.artifact == run.artifact && key.environment == run.environment && key.variables.get(&run.herd) == Some(&variables)
-        };
-        let known = self.catalogs.known().slots.keys().find(fits).cloned();
-        let variables = Variables::from([(run.herd.clone(), variables)]);
+        let known = self.catalogs.known().slots.keys().find(|key| key.fits(run, &variables)).cloned();
+        let variables = (!variables.is_empty()).then(|| (run.herd.clone(), variables)).into_iter().collect();
         self.catalog(known.unwrap_or_else(|| Key { artifact: run.artifact.clone(), environment: run.environment.clone(), variables })).await
     }
 

@@ -3,12 +3,10 @@
 use crate::access::Caller;
 use crate::agents::Agents;
 use crate::barn::{Barn, BarnError, Transaction};
-use crate::catalog;
 use crate::catalogs::Catalogs;
 use crate::drift;
 use crate::identity::{Authority, Identity};
 use crate::logins::ProviderKeys;
-use crate::metadata;
 use crate::metrics::Rounds;
 use crate::records::{has_ended, put_run, run_key};
 use crate::run_tokens::Issuer;
@@ -86,13 +84,9 @@ impl Cluster {
     pub(crate) async fn save_work(&self, run: &Run, revision: u64, work: Work) -> Result<bool, BarnError> {
         let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
         if has_ended(run) {
-            let summary = runi_catalog::summarize(run);
-            let tracks = self.tracks(run).await?;
-            for track in &tracks {
-                transaction = metadata::remember_run(&self.barn, transaction, track, &summary)?;
-            }
+            transaction = self.credit(transaction, run)?;
             if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
-                transaction = catalog::deliver(drift::prove(&self.barn, transaction, run)?, &tracks, &summary)?;
+                transaction = drift::prove(&self.barn, transaction, run)?;
             }
         }
         self.commit_run(transaction, run, work).await

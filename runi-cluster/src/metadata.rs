@@ -57,16 +57,21 @@ fn annotations_key(dataset: &str) -> String {
     format!("annotations/{dataset}")
 }
 
-/// Adds a run that has ended to one of its tracks, and removes the oldest ones.
-pub(crate) fn remember_run(barn: &Barn, mut transaction: Transaction, track: &str, run: &RunSummary) -> Result<Transaction, BarnError> {
+/// Adds a run that has ended to one of its tracks, and removes the oldest ones. `last` is the result that it would replace or hide.
+pub(crate) fn remember_run(
+    barn: &Barn,
+    mut transaction: Transaction,
+    track: &str,
+    run: &RunSummary,
+    last: Option<Entry>,
+) -> Result<Transaction, BarnError> {
     let (prefix, result) = (history_prefix(track), format!("{RESULTS}{track}"));
     // Runs that end at the same time remove the same one, so there may be several too many.
     for old in barn.list_back(&prefix, "", KEPT_RUNS + 10)?.into_iter().skip(KEPT_RUNS - 1) {
         transaction = transaction.remove(old.key);
     }
     // A run that was cancelled, or that another one has replaced, says nothing about the data.
-    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(run, barn.get(&result)?)?
-    {
+    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(run, last)? {
         transaction = transaction.put(result, run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))

@@ -41,6 +41,7 @@
 //! | `spent/MONTH/HERD/DAY/PART` | a part of what a herd has used on a day, for its budget |
 //! | `tokens/HASH` | whom a token stands for; has a lease |
 //! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
+//! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that has ended before the catalog with its places was ready |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
 //! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | what a scenario has used on a day |
 //!
@@ -68,6 +69,7 @@ pub(crate) const SECRETS: &str = "secrets/";
 pub(crate) const DEPLOYMENTS: &str = "deployments/";
 pub(crate) const DELIVERED: &str = "delivered/";
 pub(crate) const RESULTS: &str = "results/";
+pub(crate) const UNCREDITED: &str = "uncredited/";
 pub(crate) const OVERRIDES: &str = "overrides/";
 pub(crate) const ACCOUNTS: &str = "accounts/";
 pub(crate) const HERDS: &str = "herds/";

@@ -2,13 +2,36 @@
 //!
 //! Most runs use the places that their scenario declares, so they share its track. If an override moves one of these places, the run goes to a
 //! track of each dataset that it uses instead. So no place is credited with a run that has not used it, also after the override has ended.
+//!
+//! Only a catalog knows these places. If it is not ready when a run ends, the run waits in the state until the leader has built it.
 
-use crate::barn::BarnError;
+use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::Cluster;
 use crate::overrides::variables_of;
-use crate::records::scenario_path;
-use runi_api::v1::Run;
-use runi_catalog::{Catalog, Dataset};
+use crate::records::{ALL, RESULTS, UNCREDITED, message, scenario_path};
+use crate::runs::seconds_now;
+use crate::tidy::DAY;
+use crate::{catalog, drift, metadata};
+use prost::Message;
+use runi_api::v1::run::State;
+use runi_api::v1::{Run, RunSummary};
+use runi_catalog::{Catalog, Dataset, summarize};
+use std::collections::BTreeSet;
+
+/// A run that has ended, and is in no track yet.
+#[derive(Clone, PartialEq, Message)]
+struct Uncredited {
+    #[prost(message, required, tag = "1")]
+    run: Run,
+    /// Its variables. Those of a run that has never started are not stored elsewhere.
+    #[prost(string, repeated, tag = "2")]
+    names: Vec<String>,
+    #[prost(string, repeated, tag = "3")]
+    values: Vec<String>,
+    /// Seconds since 1970.
+    #[prost(uint64, tag = "4")]
+    since: u64,
+}
 
 /// The beginning of the tracks that the datasets of a scenario have for themselves.
 pub(crate) fn moved_prefix(scenario_path: &str) -> String {
@@ -30,26 +53,105 @@ pub(crate) fn of_writer(catalog: &Catalog, dataset: &Dataset) -> Vec<String> {
     dataset.writer.iter().flat_map(|writer| of_dataset(catalog, dataset, &writer.scenario)).collect()
 }
 
-impl Cluster {
-    /// The tracks of a run that has ended.
-    pub(crate) async fn tracks(&self, run: &Run) -> Result<Vec<String>, BarnError> {
-        let path = scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario);
-        let variables = variables_of(&self.barn, run)?;
-        if variables.is_empty() {
-            return Ok(vec![path]);
-        }
-        let catalog = match self.catalog_for(run, variables).await {
-            Ok(catalog) => catalog,
-            // The run has to end nevertheless.
-            Err(error) => {
-                tracing::warn!(run = run.id, error = error.message(), "the run counts for no dataset, because its places are unknown");
-                return Ok(Vec::new());
+fn path_of(run: &Run) -> String {
+    scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario)
+}
+
+/// The result of these tracks that was stored last.
+fn last_result(barn: &Barn, tracks: impl Iterator<Item = String>) -> Result<Option<Entry>, BarnError> {
+    let results = tracks.map(|track| barn.get(&format!("{RESULTS}{track}"))).collect::<Result<Vec<_>, _>>()?;
+    Ok(results.into_iter().flatten().max_by_key(|entry| entry.revision))
+}
+
+/// Whether a run has found nothing new while datasets may show other results than the shared one. Each of them then decides for itself whether
+/// the run replaces its result.
+fn is_idle_after_move(barn: &Barn, path: &str, run: &RunSummary) -> Result<bool, BarnError> {
+    if run.state() != State::Succeeded || run.rows_read > 0 {
+        return Ok(false);
+    }
+    let result = format!("{RESULTS}{path}");
+    let shared = barn.get(&result)?.map_or(0, |entry| entry.revision);
+    Ok(barn.list(&moved_prefix(&result), "", ALL)?.0.iter().any(|own| own.revision > shared))
+}
+
+/// Adds a run to its tracks. Without a catalog, this is the shared one.
+fn add(
+    barn: &Barn,
+    mut transaction: Transaction,
+    run: &Run,
+    summary: &RunSummary,
+    catalog: Option<&Catalog>,
+) -> Result<Transaction, BarnError> {
+    let (path, mut tracks) = (path_of(run), Vec::new());
+    match catalog {
+        Some(catalog) if catalog.moved.contains(&run.scenario) || is_idle_after_move(barn, &path, summary)? => {
+            for dataset in catalog.datasets.iter().filter(|dataset| dataset.scenarios().any(|scenario| *scenario == run.scenario)) {
+                let (track, last) = (own_track(&path, dataset), last_result(barn, of_dataset(catalog, dataset, &run.scenario))?);
+                transaction = metadata::remember_run(barn, transaction, &track, summary, last)?;
+                tracks.push(track);
             }
-        };
-        let used = || catalog.datasets.iter().filter(|dataset| dataset.scenarios().any(|scenario| *scenario == run.scenario));
-        if used().any(|dataset| dataset.moved.contains(&run.scenario)) {
-            return Ok(used().map(|dataset| own_track(&path, dataset)).collect());
         }
-        Ok(vec![path])
+        _ => {
+            transaction = metadata::remember_run(barn, transaction, &path, summary, barn.get(&format!("{RESULTS}{path}"))?)?;
+            tracks.push(path);
+        }
+    }
+    if run.state() == State::Succeeded && !drift::is_outdated(barn, run)? {
+        transaction = catalog::deliver(transaction, &tracks, summary)?;
+    }
+    Ok(transaction)
+}
+
+impl Cluster {
+    /// Adds a run that has ended to its tracks, or leaves this to [`Self::credit_waiting`]. It never waits for a catalog.
+    pub(crate) fn credit(&self, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
+        let (barn, path, summary) = (&self.barn, path_of(run), summarize(run));
+        let (variables, waiting) = (variables_of(barn, run)?, format!("{UNCREDITED}{path}/"));
+        // It must not overtake an earlier run, whose result would then count as the last one.
+        if barn.list(&waiting, "", 1)?.0.is_empty() {
+            if variables.is_empty() && !is_idle_after_move(barn, &path, &summary)? {
+                return add(barn, transaction, run, &summary, None);
+            }
+            if let Some(catalog) = self.catalogs.ready_for(run, &variables) {
+                return add(barn, transaction, run, &summary, Some(&catalog));
+            }
+        }
+        let (names, values) = variables.into_iter().unzip();
+        let uncredited = Uncredited { run: run.clone(), names, values, since: seconds_now().unsigned_abs() };
+        Ok(transaction.put(waiting + &run.id, uncredited.encode_to_vec()))
+    }
+
+    /// Adds the runs that have waited for a catalog, in the order of their ends. Only the leader can.
+    pub(crate) async fn credit_waiting(&self) -> Result<(), BarnError> {
+        let (mut entries, _) = self.barn.list(UNCREDITED, "", ALL)?;
+        entries.sort_by_key(|entry| entry.revision);
+        let mut held = BTreeSet::new();
+        for entry in entries {
+            let Uncredited { run, names, values, since } = message(&entry)?;
+            if held.contains(&path_of(&run)) {
+                continue;
+            }
+            let catalog = match self.catalog_for(&run, names.into_iter().zip(values).collect()).await {
+                Ok(catalog) => Some(catalog),
+                Err(error) if seconds_now().unsigned_abs() < since.saturating_add(DAY.as_secs()) => {
+                    tracing::warn!(run = run.id, error = error.message(), "the result of the run waits for its catalog");
+                    held.insert(path_of(&run));
+                    continue;
+                }
+                // Later runs must not wait for ever.
+                Err(error) => {
+                    tracing::warn!(
+                        run = run.id,
+                        error = error.message(),
+                        "the run counts for the declared places, because its own are unknown"
+                    );
+                    None
+                }
+            };
+            // If this is not committed, another call has done the same.
+            let transaction = Transaction::default().require(&entry.key, entry.revision).remove(entry.key);
+            self.barn.commit(add(&self.barn, transaction, &run, &summarize(&run), catalog.as_deref())?).await?;
+        }
+        Ok(())
     }
 }

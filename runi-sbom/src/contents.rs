@@ -16,8 +16,7 @@ use crate::error::ArtifactError;
 use crate::fresh::FileHashes;
 use crate::layout::{Layout, json};
 use crate::oci::{CREATED, Descriptor, Manifest, PIPELINE, REVISION, TAG, TITLE, VERSION};
-use crate::test_data::{self, TestData};
-use crate::{archive, artifact, plans};
+use crate::{archive, artifact, plans, test_data};
 use chrono::{DateTime, SecondsFormat, Utc};
 use rayon::prelude::*;
 use runi_lang::check::ContractEntry;
@@ -102,7 +101,8 @@ pub struct Contents {
     pub files: usize,
     /// Why scenarios cannot run in some environments. Nobody can add the place of a secret later.
     pub missing_secrets: BTreeSet<String>,
-    pub test_data: TestData,
+    /// Why goldens cannot be tested in it.
+    pub missing_data: BTreeSet<String>,
 }
 
 impl Contents {
@@ -138,9 +138,8 @@ impl Contents {
         }
         let workspace = checked.unwrap_or(first);
         let tested = plans.get(&workspace.environment().name).map(Vec::as_slice).unwrap_or_default();
-        let test_data = TestData::of(tested, tree.as_ref(), origin.commit.as_ref());
-        let mut paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
-        paths.extend(test_data.uncommitted.iter().cloned());
+        let missing_data = test_data::missing(tested, origin.commit.as_ref());
+        let paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
         let created = rfc3339(origin.created);
         let mut plan_layers = Ok(Vec::new());
         // The plans take about as long as everything else, so they begin first.
@@ -186,7 +185,7 @@ impl Contents {
         .collect();
         // Freeing them takes longer than writing the artifact. Without a thread, they are freed here.
         drop(std::thread::Builder::new().spawn(move || drop((workspace, plans))));
-        Ok(Self { layers, annotations, inputs, files, missing_secrets, test_data })
+        Ok(Self { layers, annotations, inputs, files, missing_secrets, missing_data })
     }
 
     /// Writes the artifact as the only one of a layout, which is repaired if it is damaged.

@@ -69,7 +69,6 @@ pub use outputs::{SignedOutput, sign_outputs, verify_output};
 pub use plans::{Compiled, check_plans};
 pub use reference::{Place, Reference, Which};
 pub use statement::{Changes, Provenance, Statement, TestResults};
-pub use test_data::TestData;
 pub use transfer::Part;
 pub use tree::ArtifactTree;
 pub use verify::{Check, Trust, Verification, verify};

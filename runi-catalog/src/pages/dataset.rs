@@ -98,7 +98,7 @@ fn about(site: &Site<'_>, Row { catalog, dataset, outcome }: Row<'_>) -> Markup 
             "Schedule",
             html! { @if let Some(schedule) = dataset.writer.as_ref().and_then(|writer| writer.schedule.as_ref()) { code { (schedule) } } },
         ),
-        ("Override", text(if dataset.moved.is_empty() { "" } else { "This place is used only while an override lasts." })),
+        ("Override", text(if dataset.is_temporary { "This place is used only while an override lasts." } else { "" })),
         ("Format", text(dataset.format)),
         ("Herd", text(&dataset.herd)),
         ("Workspace", html! { (catalog.workspace) ", " (catalog.environment) }),

@@ -143,20 +143,22 @@ fn a_workspace_with_errors_in_any_environment_is_not_built() {
 }
 
 #[test]
-fn without_git_an_artifact_has_the_small_data_that_goldens_read() {
-    let (user, space, data) = (User::new(), Space::fixture("trades"), "data/instruments.csv");
-    user.runi(&space, &["keys", "generate", "release"]).exits(0);
-    user.runi(&space, &["sign"]).exits(0).stderr_has(&["Included", data]);
-    let is_left_out = |space: &Space, reason: &str| {
-        user.runi(space, &["build"]).exits(0).stderr_has(&[data, reason, "@golden(instruments="]);
+fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
+    let (user, feature, named) = (User::new(), "features/trades.dsl", "instruments=\"golden/instruments.csv\"");
+    let build = |space: &Space| {
+        let built = user.runi(space, &["build"]).exits(0);
         let artifact = runi_sbom::Artifact::open(&runi_sbom::Reference::newest(space.path(".runi/artifact"))).unwrap();
         assert!(artifact.files().unwrap().keys().all(|path| !path.starts_with("data/")));
+        built
     };
-    space.write(data, space.text(data) + &"\n".repeat(1 << 20));
-    is_left_out(&space, "more than 1 MiB");
-    space.write("data/.gitignore", "instruments.*\n");
-    is_left_out(&space, "ignored");
-    is_left_out(&space.committed(), "it is not committed;");
+    let space = Space::fixture("trades");
+    user.runi(&space, &["keys", "generate", "release"]).exits(0);
+    // Like `runi apply`, this tests the files of the artifact.
+    user.runi(&space, &["sign"]).exits(0);
+    space.replace(feature, &format!("{named}, "), "");
+    build(&space).stderr_has(&["Cannot test", "data/instruments.csv", named]);
+    build(&space).stderr_has(&["Fresh"]);
+    assert!(!build(&Space::fixture("flights")).stderr.contains("Cannot test"));
 }
 
 /// Changes each file of an artifact in turn.

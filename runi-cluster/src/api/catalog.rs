@@ -6,9 +6,11 @@ use super::{Answer, caller};
 use crate::access::Caller;
 use crate::audit::{only, record_for};
 use crate::catalog;
+use crate::catalogs::Current;
 use crate::cluster::status;
+use crate::deployment::Deployment;
 use crate::metadata;
-use crate::records::deployment_key;
+use crate::records::{deployment_key, from_json};
 use runi_api::v1 as api;
 use runi_catalog::{Catalog, Dataset};
 use runi_lang::workspace::Permission;
@@ -34,9 +36,21 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::ListDatasetsRequest { herd, page_size: size, page_token } = request.into_inner();
         let after = position(&page_token).ok_or_else(|| Status::invalid_argument("`page_token` is not from an earlier answer"))?;
-        let catalogs = self.current_catalogs().await?;
+        let Current { built: catalogs, failed } = self.current().await?;
         if !herd.is_empty() {
             self.0.require(&caller, Permission::ReadCatalog, &herd).await?;
+        }
+        // A list that lacks a workspace must not look complete.
+        for (entry, error) in failed {
+            let Deployment { workspace, environment, scenarios, .. } = from_json(&entry).map_err(status)?;
+            for own in scenarios.values().map(|deployed| &deployed.herd).filter(|own| herd.is_empty() || **own == herd) {
+                if self.can(&caller, Permission::ReadCatalog, own)? {
+                    let (reason, next) = (error.message(), "`runi catalog --herd HERD` lists a herd of another workspace");
+                    return Err(Status::internal(format!(
+                        "the leader cannot build the catalog of `{workspace}` in `{environment}`: {reason}; {next}"
+                    )));
+                }
+            }
         }
         let (mut datasets, mut last) = (Vec::new(), String::new());
         let readable = self.herds_with(&caller, Permission::ReadCatalog, &catalogs)?;
@@ -60,10 +74,19 @@ impl ClusterService {
         Ok(Response::new(api::ListDatasetsResponse { datasets, next_page_token: String::new() }))
     }
 
-    /// The catalogs as they are now.
-    pub(super) async fn current_catalogs(&self) -> Result<Vec<Arc<Catalog>>, Status> {
+    /// The catalogs as they are now, with the results of all runs that have ended.
+    async fn current(&self) -> Result<Current, Status> {
         self.0.barn.catch_up().await.map_err(status)?;
+        // A cluster that is full can still be read.
+        if let Err(error) = self.0.credit_waiting().await {
+            tracing::debug!(%error, "some results are not stored yet");
+        }
         self.0.catalogs().await
+    }
+
+    /// Those of them that can be built.
+    pub(super) async fn current_catalogs(&self) -> Result<Vec<Arc<Catalog>>, Status> {
+        Ok(self.current().await?.built)
     }
 
     /// A dataset that the caller may see, with its position. To others, it looks like one that does not exist.

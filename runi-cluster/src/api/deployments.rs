@@ -267,7 +267,10 @@ impl ClusterService {
             };
             transaction = transaction.require(herd_key(name), *revision).put(herd_key(name), encode(&stored).map_err(status)?);
         }
-        transaction = known.iter().fold(transaction, |transaction, known| catalog::forget(transaction, known, wanted));
+        transaction = known
+            .iter()
+            .try_fold(transaction, |transaction, known| catalog::forget(&self.0.barn, transaction, known, wanted))
+            .map_err(status)?;
         transaction = metadata::remember_contracts(&self.0.barn, transaction, &declared, &caller.name).map_err(status)?;
         transaction = runs.iter().fold(transaction, drift::expect);
         for removed in plan.actions.iter().filter(|action| action.kind() == Kind::Remove && !action.scenario.is_empty()) {

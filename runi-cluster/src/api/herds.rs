@@ -28,21 +28,23 @@ impl Warnings {
 }
 
 impl ClusterService {
-    /// Has a warning for each of these herds that no applied workspace has. It suggests only herds that the caller may see.
+    /// Has a warning for each of these herds that no applied workspace has. A herd in which the caller may read nothing looks the same.
     pub(super) fn unknown_herds(&self, caller: &Caller, herds: &[String]) -> Result<Warnings, Status> {
         let mut known: BTreeSet<String> = declared_herds(&self.0.barn).map_err(status)?.into_keys().collect();
-        if herds.iter().all(|herd| known.contains(herd)) {
+        let is_visible = |herd: &String| Permission::READ.iter().any(|permission| self.can(caller, *permission, herd).unwrap_or(false));
+        if herds.iter().all(|herd| known.contains(herd) && is_visible(herd)) {
             return Ok(Warnings::default());
         }
         // No file declares the herd of scenarios that name none.
         for entry in self.0.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
             known.extend(from_json::<Deployment>(&entry).map_err(status)?.scenarios.into_values().map(|deployed| deployed.herd));
         }
+        known.retain(is_visible);
+        let seen = if caller.is_admin { "" } else { " that you can see" };
         let warning = |herd: &String| {
-            let visible = known.iter().filter(|known| self.can(caller, Permission::ReadRuns, known).unwrap_or(false));
-            let next = nearest(herd, visible)
+            let next = nearest(herd, known.iter())
                 .map_or_else(|| "this counts once `runi apply` adds it".to_owned(), |near| format!("did you mean `{near}`?"));
-            format!("the cluster has no herd `{herd}`; {next}")
+            format!("the cluster has no herd `{herd}`{seen}; {next}")
         };
         Ok(Warnings(herds.iter().filter(|herd| !known.contains(*herd)).map(warning).collect()))
     }

@@ -34,6 +34,11 @@ fn diverge(repository: &Repository, progress: &mut Progress) {
     set(progress, State::Diverged, &reason);
 }
 
+/// Whether another look could succeed.
+fn is_passing(error: &Status) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::Aborted) || error.message() == STALE
+}
+
 impl Follower {
     /// An error means that the cluster was busy with something else, and nothing is stored.
     pub(super) async fn sync(&self, key: &str) -> Result<(), Status> {
@@ -43,7 +48,7 @@ impl Follower {
         let mut progress = repository.progress.clone().unwrap_or_default();
         match self.advance(&repository, &mut progress).await {
             Ok(()) => {}
-            Err(error) if matches!(error.code(), Code::Unavailable | Code::Aborted) || error.message() == STALE => return Err(error),
+            Err(error) if is_passing(&error) => return Err(error),
             Err(error) => set(&mut progress, State::Failed, error.message()),
         }
         // Most looks find nothing new, and a plan stores its own progress.
@@ -110,9 +115,21 @@ impl Follower {
             // After a rollback, the commits up to `applied` are new again.
             let since = cluster.stored_artifact(&progress.deployed).map_err(status)?.map(|stored| stored.commit).unwrap_or_default();
             progress.authors = remote.authors(&head, &since).await.map_err(Status::internal)?;
-            progress.artifact = self.build(repository, progress, directory.path()).await?;
+            match self.build(repository, progress, directory.path()).await {
+                Ok(artifact) => progress.artifact = artifact,
+                Err(error) => return self.interrupted(repository, progress, error),
+            }
         }
-        self.apply(repository, progress).await
+        self.apply(repository, progress).await.or_else(|error| self.interrupted(repository, progress, error))
+    }
+
+    /// Passes an error on, unless a rollback has come meanwhile. Another look would start from the rollback, and undo it.
+    fn interrupted(&self, repository: &Repository, progress: &mut Progress, error: Status) -> Result<(), Status> {
+        if !is_passing(&error) || self.running(repository)? == progress.deployed {
+            return Err(error);
+        }
+        diverge(repository, progress);
+        Ok(())
     }
 
     /// The digest of the artifact that runs. Empty if there is none.
@@ -183,18 +200,9 @@ impl Follower {
             let transaction = self.report(repository, &applied)?.ok_or_else(|| Status::aborted("the repository has changed"))?;
             let fetched = Some(Fetched { url: repository.url.clone(), commit: progress.head.clone() });
             let origin = Origin { transaction, authors: progress.authors.clone(), fetched, ..Origin::default() };
-            match service.apply_as(&account, plan, None, origin).await {
-                Ok(Applied::Started(_)) => {}
-                Ok(Applied::Waiting(reason)) => {
-                    set(progress, State::Waiting, &reason);
-                    return Ok(());
-                }
-                // The rollback has come after the plan. Another look would start from it, and undo it.
-                Err(error) if error.message() == STALE && self.running(repository)? != progress.deployed => {
-                    diverge(repository, progress);
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
+            if let Applied::Waiting(reason) = service.apply_as(&account, plan, None, origin).await? {
+                set(progress, State::Waiting, &reason);
+                return Ok(());
             }
         }
         *progress = applied;

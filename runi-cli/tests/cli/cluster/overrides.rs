@@ -147,3 +147,34 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
     assert_eq!((listed().as_str(), runs("out/ours.csv"), runs(&input("out/ours.csv"))), ("out/ours.csv 2", 2, 1));
     assert!(cluster.page("rita", "").1.contains("<b>1</b> Good"));
 }
+
+#[test]
+fn an_input_that_an_override_drops_gets_no_run_and_idle_runs_change_only_a_failure() {
+    let space = two_herds("reader = [\"@rita\"]");
+    space.write("Runi.toml", "[workspace]\nname = \"team\"\n[vars]\nfrom = \"data\"\n");
+    let scenario = "Scenario: load\n  @source(type=csv, path=\"${from}/*.csv\", contract=Row, since=last) as rows\n  \
+                    @sink(type=delta, path=\"out/all\", contract=Row, mode=append)\n  @quality(max_invalid=50%, of=rows)\n\n\
+                    @herd(team)\nScenario: pair\n  @source(type=csv, path=\"${from}/rows.csv\", contract=Row) as first\n  \
+                    @source(type=csv, path=\"spare/rows.csv\", contract=Row) as second\n  \
+                    @sink(type=csv, path=\"out/first.csv\", contract=Row)\n";
+    space.write("features/all.dsl", format!("Feature: All\n\n@herd(team)\n{scenario}"));
+    space.write("data/more.csv", "id\n2\nthree\n");
+    space.write("spare/rows.csv", "id\n");
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    cluster.add_account(root, "rita");
+    let json = |dataset: &str| -> Value { serde_json::from_str(&cluster.text(root, &["catalog", dataset, "--format", "json"])).unwrap() };
+    let input = json("out/first.csv")["details"]["upstream"][0].as_str().unwrap().to_owned();
+
+    cluster.text(root, &["config", "set", "from", "spare", "--until", &in_seconds(3600)]);
+    cluster.text(root, &["trigger", "--wait"]);
+    assert!(cluster.page("rita", "quarantine.html").1.contains("runi replay load"));
+    space.write("spare/bad.csv", "id\nfour\n");
+    assert!(!cluster.run(root, &["trigger", "load", "--wait"]).status.success());
+    cluster.text(root, &["config", "unset", "from"]);
+    assert_eq!(json(&input)["runs"].as_array().unwrap().len(), 1);
+    assert!(cluster.page("rita", "").1.contains("<b>1</b> Failed"));
+    cluster.text(root, &["trigger", "load", "--wait"]);
+    assert!(!cluster.page("rita", "").1.contains("<b>1</b> Failed"));
+}

@@ -340,6 +340,7 @@ fn a_herd_that_the_cluster_does_not_have_gets_a_warning() {
     assert!(set("taem/key").contains("no herd `taem`; did you mean `team`?") && !set("team/key").contains("no herd"));
     ["ada", "eve"].iter().for_each(|name| cluster.add_account(root, name));
     let token = ["auth", "token", "--herd", "team", "--herd", "othre"];
-    cluster.expect("ada", root, &token, 0, "no herd `othre`; did you mean `other`?");
-    cluster.expect("eve", root, &token, 0, "no herd `othre`; this counts");
+    cluster.expect("ada", root, &token, 0, "no herd `othre` that you can see; did you mean `other`?");
+    cluster.expect("eve", root, &token, 0, "no herd `othre` that you can see; this counts");
+    cluster.expect("eve", root, &token, 0, "no herd `team` that you can see; this counts");
 }
