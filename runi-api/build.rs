@@ -4,9 +4,11 @@ use std::error::Error;
 use std::path::PathBuf;
 
 /// Messages that must not be printed.
-const WITH_SECRETS: [&str; 11] = [
+const WITH_SECRETS: [&str; 15] = [
     "runi.v1.BackupPart",
     "runi.v1.Certificate",
+    "runi.v1.Erasure",
+    "runi.v1.JobOutput",
     "runi.v1.JoinRequest",
     "runi.v1.JoinResponse",
     "runi.v1.JoinToken",
@@ -14,8 +16,10 @@ const WITH_SECRETS: [&str; 11] = [
     "runi.v1.MemberKeys",
     "runi.v1.NewAccount",
     "runi.v1.NewToken",
+    "runi.v1.Replay",
     "runi.v1.SetSecretRequest",
     "runi.v1.Start",
+    "runi.v1.StartJobRequest",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

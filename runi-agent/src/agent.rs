@@ -193,6 +193,7 @@ impl Agent {
     async fn attend(self: &Arc<Self>) -> Result<(), Status> {
         let active = self.active().keys().map(|(run, number)| Attempt { run: run.clone(), number: *number }).collect();
         let request = AttendRequest {
+            directories: crate::job::directory_ids(&self.options.data),
             name: self.options.name.clone(),
             capacity: Some(self.options.capacity),
             unenforced: self.limits.unenforced.clone(),

@@ -2,9 +2,8 @@
 
 use crate::limits::Groups;
 use crate::slice::{NOT_ISOLATED, SIGNALLED};
-use runi_api::v1::QuarantinedRow;
-use runi_api::v1::SliceUsage;
 use runi_api::v1::run::State;
+use runi_api::v1::{JobOutput, QuarantinedRow, SliceUsage};
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
 use runi_model::record::RunRecord;
 use runi_telemetry::Cause;
@@ -33,6 +32,8 @@ pub(crate) struct End {
     /// As JSON. Empty if the run did not come so far, or if it is too large.
     pub record: String,
     pub examples: Vec<QuarantinedRow>,
+    /// Only of a job.
+    pub output: Option<JobOutput>,
     /// Whether the run has failed because the slice of a step had ended.
     pub has_lost_a_step: bool,
     /// Whether this was because another agent is lost. Then the run can succeed elsewhere.
@@ -50,6 +51,7 @@ impl End {
             usage: None,
             record: String::new(),
             examples: Vec::new(),
+            output: None,
             has_lost_a_step: false,
             is_lost: false,
         }
@@ -79,6 +81,7 @@ impl End {
             usage: None,
             record,
             examples: examples(&output),
+            output: None,
             has_lost_a_step,
             is_lost: false,
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! agent      offers the machine to the cluster, and does what it orders
 //! run        runs one scenario, and reports how it ended
+//! job        what differs for an erasure or a replay
 //! steps      the slices of steps with `@resources`
 //! build      builds and tests a commit for the member on this machine
 //! executors  the slices of such steps on other agents
@@ -20,6 +21,7 @@ mod agent;
 mod build;
 mod end;
 mod executors;
+mod job;
 mod leftovers;
 mod limits;
 mod memory;
@@ -33,6 +35,7 @@ mod usage;
 
 pub use agent::{Agent, Connections, Options};
 pub use executors::Link;
+pub use job::{JOB_REQUEST, JobReport};
 pub use limits::allow_many_files;
 pub use memory::protect_memory;
 pub use places::DataDirectory;

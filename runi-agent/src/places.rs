@@ -3,9 +3,10 @@
 use crate::slice::{Mount, SPILLS};
 use runi_api::v1::Run;
 use runi_model::glob::{is_glob, literal_prefix};
+use runi_model::graph::Graph;
 use runi_model::ir::{Pipeline, scheme};
 use runi_model::name::slug;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
@@ -43,6 +44,8 @@ pub(crate) struct Places {
     /// Where relative paths start.
     pub root: PathBuf,
     pub mounts: Vec<Mount>,
+    /// For an erasure: the readers in other herds whose state is not on this agent.
+    pub untold: Vec<String>,
 }
 
 impl Places {
@@ -91,27 +94,62 @@ impl Places {
             add(Path::new(outputs), true)?;
         }
         // Each scenario has its own state. Otherwise it could read what others have quarantined, and would complete their unfinished runs.
-        let state = Path::new(runi_state::DIRECTORY);
-        let own = state_of(run, "cluster");
-        create(root, &root.join(&own))?;
-        found.insert(root.join(state), ((*root).to_owned(), own, true));
+        let state = state(root, &pipeline.cluster_state(&run.workspace), root, "")?;
         let mount = |(target, (base, path, writable)): (PathBuf, (PathBuf, PathBuf, bool))| Mount { target, base, path, writable };
-        Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).collect() })
+        Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).chain([state]).collect(), untold: Vec::new() })
     }
+
+    /// The same for an erasure: the files of all scenarios of its herd. It has a state of its own, with theirs in it.
+    pub(crate) fn of_herd(pipelines: &[Pipeline], run: &Run, outputs: &str, directories: &[DataDirectory]) -> Result<Self, String> {
+        let is_own = |pipeline: &Pipeline| pipeline.herd_in(&run.workspace) == run.herd;
+        let (mut root, mut data, mut states) = (PathBuf::new(), BTreeSet::new(), BTreeSet::new());
+        for pipeline in pipelines.iter().filter(|pipeline| is_own(pipeline)) {
+            let (mut places, own) = (Self::of(pipeline, run, outputs, directories)?, pipeline.cluster_state(&run.workspace));
+            places.mounts.retain(|mount| mount.target != places.root.join(runi_state::DIRECTORY));
+            states.insert(state(&places.root, &own, &places.root, &own)?);
+            data.extend(places.mounts);
+            root = places.root;
+        }
+        // A scenario of another herd must not take a changed file for a new one. Nothing else of its state is shown.
+        let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
+        let mut untold = Vec::new();
+        for (at, reader) in pipelines.iter().enumerate().filter(|(_, pipeline)| !is_own(pipeline)) {
+            let reads = graph.upstream(at).iter().filter_map(|writer| pipelines.get(*writer)).any(is_own);
+            if let Some(base) = directories_of(&reader.herd_in(&run.workspace), directories).first().filter(|_| reads) {
+                let rewrites = format!("{}/{}", reader.cluster_state(&run.workspace), runi_state::REWRITES);
+                states.insert(state(base, &rewrites, &root, &rewrites)?);
+            } else if reads {
+                untold.push(reader.slug.clone());
+            }
+        }
+        states.insert(state(&root, &directory_of(run, "erasures", &run.herd), &root, "")?);
+        // One scenario reads what another one writes. A file cannot be replaced while it has a mount of its own.
+        let written: BTreeSet<PathBuf> = data.iter().filter(|mount| mount.writable).map(|mount| mount.target.clone()).collect();
+        data.retain(|mount| !mount.target.ancestors().skip(usize::from(mount.writable)).any(|path| written.contains(path)));
+        Ok(Self { root, mounts: data.into_iter().chain(states).collect(), untold })
+    }
+}
+
+/// Creates the directory `path` in the `.runi` of `base`, and shows it as `target` in the `.runi` of `root`.
+fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, String> {
+    let path = Path::new(runi_state::DIRECTORY).join(path);
+    create(base, &base.join(&path))?;
+    let target = root.join(runi_state::DIRECTORY).join(target).components().collect();
+    Ok(Mount { target, base: base.to_owned(), path, writable: true })
 }
 
 /// Creates the directory for the temporary files of steps. They have no names, so it always looks empty.
 pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, String> {
     let root = directories_of(&run.herd, directories).into_iter().next();
     let root = root.ok_or_else(|| format!("the agent has no data directory for the herd `{}`", run.herd))?;
-    let path = state_of(run, "steps");
+    let path = Path::new(runi_state::DIRECTORY).join(directory_of(run, "steps", &run.scenario));
     create(root, &root.join(&path))?;
     Ok(Mount { target: SPILLS.into(), base: root.to_owned(), path, writable: true })
 }
 
-/// A directory that belongs to one scenario, relative to the data directory.
-fn state_of(run: &Run, purpose: &str) -> PathBuf {
-    Path::new(runi_state::DIRECTORY).join(purpose).join(slug(&run.workspace)).join(slug(&run.environment)).join(&run.scenario)
+/// A directory in `.runi` that belongs to one scenario or herd.
+fn directory_of(run: &Run, purpose: &str, owner: &str) -> String {
+    format!("{purpose}/{}/{}/{owner}", slug(&run.workspace), slug(&run.environment))
 }
 
 /// Creates a directory below `base`. Links must not lead elsewhere.

@@ -2,10 +2,12 @@
 
 use crate::agent::{Agent, is_transient};
 use crate::end::{End, MAX_RECORD};
+use crate::job::{self, JOB_REQUEST};
 use crate::places::{Places, directories_of};
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
 use crate::steps::Steps;
 use crate::usage;
+use prost::Message;
 use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start, Usage};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
@@ -49,7 +51,7 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
     let own = Some(OwnPlace { path: start.outputs.clone(), environment: run.environment.clone() }).filter(|own| !own.path.is_empty());
     let fetched = fetch(agent, &run, &archive).await;
     let executed = match &fetched {
-        Ok(pipeline) => execute(agent, start, &run, pipeline, &archive, &mut steps, cancelled).await,
+        Ok(pipelines) => execute(agent, start, &run, pipelines, &archive, &mut steps, cancelled).await,
         Err(reason) => Err(reason.clone()),
     };
     let mut end = executed.unwrap_or_else(End::failed);
@@ -63,8 +65,9 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
     let usage = Usage { duration_ms: end.duration.as_millis() as u64, cause: end.cause.as_str().to_owned(), slices, ..Usage::default() };
     let root = directories_of(&run.herd, &agent.options.data).first().map(|root| root.to_path_buf()).unwrap_or_default();
+    let pipeline = fetched.ok().and_then(|mut pipelines| pipelines.pop()).filter(|_| !run.job().is_for_herd());
     let work =
-        fetched.map(|pipeline| Work::of(&pipeline, &runi_telemetry::Places { root, own }, end.reported.as_ref()).to_json(MAX_RECORD));
+        pipeline.map(|pipeline| Work::of(&pipeline, &runi_telemetry::Places { root, own }, end.reported.as_ref()).to_json(MAX_RECORD));
     let _ = tokio::fs::remove_file(&archive).await;
     let report = ReportEndRequest {
         attempt: Some(attempt),
@@ -72,6 +75,7 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         reason: end.reason,
         record: end.record,
         examples: end.examples,
+        output: end.output,
         is_lost: end.is_lost,
         lost_agent,
         usage: Some(usage),
@@ -94,14 +98,18 @@ async fn execute(
     agent: &Arc<Agent>,
     start: Start,
     run: &Run,
-    pipeline: &Pipeline,
+    pipelines: &[Pipeline],
     archive: &Path,
     steps: &mut Steps,
     cancelled: watch::Receiver<bool>,
 ) -> Result<End, String> {
     end_of_interval(run, cancelled.clone()).await;
     let begin = Instant::now();
-    let places = Places::of(pipeline, run, &start.outputs, &agent.options.data)?;
+    let places = match pipelines.first() {
+        Some(_) if run.job().is_for_herd() => Places::of_herd(pipelines, run, &start.outputs, &agent.options.data)?,
+        Some(pipeline) => Places::of(pipeline, run, &start.outputs, &agent.options.data)?,
+        None => return Err("the artifact does not have the scenario".to_owned()),
+    };
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") {
         steps.start(agent, run, &start.peers).await?;
@@ -114,7 +122,9 @@ async fn execute(
     let socket = relay.as_ref().map(|relay| relay.path.clone());
     #[cfg(not(unix))]
     let socket = None;
+    let out_of_reach = job::out_of_reach(&start, pipelines, &places);
     let mut slice = slice(agent, start, run, archive, places, &limits, socket);
+    slice.arguments.extend(out_of_reach);
     slice.groups.clone_from(&groups.paths);
     for (number, (step, socket, limits)) in steps.sockets().enumerate() {
         let path = format!("/run/step-{number}.sock");
@@ -139,7 +149,8 @@ async fn execute(
     let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
     let was_cancelled = *cancelled.borrow();
     let usage = Some(usage::measure("", &groups.paths, cpu));
-    Ok(End { usage, duration, ..End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory) })
+    let end = End { usage, duration, ..End::of(status, &output, &last_error, was_cancelled, &groups, limits.memory) };
+    Ok(if run.job().is_some() { end.of_job(&output) } else { end })
 }
 
 /// A run refuses an interval that has not ended by its own clock. At midnight, the leader may be a moment ahead.
@@ -171,8 +182,8 @@ pub(crate) async fn spawn(agent: &Agent, slice: Slice, stdout: Stdio) -> Result<
     Ok((child, stdin))
 }
 
-/// Fetches the artifact of a run, and finds the scenario in it. The slice verifies its signatures.
-async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Pipeline, String> {
+/// Fetches the artifact of a run, and finds the scenario in it, or all scenarios for an erasure. The slice verifies its signatures.
+async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>, String> {
     let request = GetArtifactRequest { digest: run.artifact.clone() };
     let fetched = loop {
         match agent.call(async |client| client.get_artifact(request.clone()).await).await {
@@ -183,20 +194,23 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Pipeline, Str
         }
     };
     let (path, run, engine) = (archive.to_owned(), run.clone(), agent.options.engine);
-    let find = move || -> Result<Pipeline, String> {
+    let find = move || -> Result<Vec<Pipeline>, String> {
         std::fs::write(&path, fetched.archive).map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
         let artifact = Artifact::open(&Reference::newest(path)).map_err(|error| error.to_string())?;
         let variables: Vec<_> = run.overrides.iter().filter_map(Override::variable).collect();
+        let mut pipelines = Vec::new();
+        // An erasure searches the places that the artifact declares, also while an override names others.
+        if variables.is_empty() || run.job().is_for_herd() {
+            let plan = artifact.plan(&run.environment).map_err(|error| error.to_string())?;
+            pipelines = plan.ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
+        }
         // With other values, the scenario may use other files.
-        let plan = match variables.is_empty() {
-            true => artifact.plan(&run.environment).map_err(|error| error.to_string())?,
-            false => {
-                let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
-                Some(compiled.map_err(|error| format!("with the values of `runi config list`: {error}"))?.pipelines)
-            }
-        };
-        let plan = plan.ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
-        plan.into_iter().find(|pipeline| pipeline.slug == run.scenario).ok_or_else(|| "the artifact does not have the scenario".to_owned())
+        if !variables.is_empty() {
+            let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
+            pipelines.extend(compiled.map_err(|error| format!("with the values of `runi config list`: {error}"))?.pipelines);
+        }
+        pipelines.retain(|pipeline| run.job().is_for_herd() || pipeline.slug == run.scenario);
+        Ok(pipelines)
     };
     tokio::task::spawn_blocking(find).await.map_err(|error| error.to_string())?
 }
@@ -249,11 +263,13 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
     let artifact = format!("{ARCHIVE}@{}", run.artifact);
     let memory = engine_memory(limits).to_string();
     // Only the scenario itself needs its files and secrets, not the whole workspace.
-    let arguments =
-        ["run", &run.scenario, "--keep-going", "--wait", "--artifact", &artifact, "--policy", POLICY, "--env", &run.environment];
+    let scenario = vec!["run", &run.scenario, "--keep-going", "--wait", "--format", "json"];
+    let command = if run.job().is_some() { job::command(run) } else { scenario };
     let during = ["--start", &run.interval, "--end", &run.interval].into_iter().filter(|_| !run.interval.is_empty());
-    let arguments = arguments.into_iter().chain(during).chain(run.again.then_some("--again"));
-    let arguments = arguments.chain(["--memory", &memory, "--format", "json"]).map(str::to_owned);
+    let arguments = command.into_iter().chain(during).chain(run.again.then_some("--again"));
+    let arguments =
+        arguments.chain(["--artifact", &artifact, "--policy", POLICY, "--env", &run.environment, "--memory", &memory]).map(str::to_owned);
+    let request = start.job.map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
     let variables = run.overrides.iter().filter_map(Override::variable).map(|(name, value)| format!("--var={name}={value}"));
     let arguments = arguments.chain(variables).collect();
     Slice {
@@ -268,7 +284,7 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
         files,
         arguments,
         steps: BTreeMap::new(),
-        secrets: start.secrets.into_iter().map(|(reference, value)| (reference, value.to_vec())).collect(),
+        secrets: start.secrets.into_iter().map(|(reference, value)| (reference, value.to_vec())).chain(request).collect(),
     }
 }
 
@@ -350,6 +366,9 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                 if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
                     error.clone_into(&mut last_error);
                 }
+            }
+            // The warnings of a job could name a partition of the person.
+            if !text.is_empty() && !run.job().is_some() {
                 let attempt = Attempt { run: run.id.clone(), number: run.attempt };
                 let length = text.len() as u64;
                 let request = AppendLogRequest { attempt: Some(attempt), offset, text };

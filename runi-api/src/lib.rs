@@ -2,11 +2,13 @@
 
 mod client;
 mod invitation;
+mod jobs;
 pub mod json;
 mod overrides;
 
 pub use client::{Client, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel};
 pub use invitation::{Invitation, Location, audience};
+pub use jobs::MAX_JOB;
 
 use std::fmt;
 
@@ -37,3 +39,4 @@ macro_rules! without_content {
 }
 
 without_content!(BackupPart Certificate JoinRequest JoinResponse JoinToken LogInRequest MemberKeys NewAccount NewToken SetSecretRequest Start);
+without_content!(Erasure JobOutput Replay StartJobRequest);

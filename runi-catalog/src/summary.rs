@@ -76,6 +76,7 @@ pub fn summarize(run: &Run) -> RunSummary {
         herd: run.herd.clone(),
         scenario: run.scenario.clone(),
         state: run.state,
+        job: run.job,
         reason: short(&without_credentials(&run.reason)),
         time: run.ended.or(run.started).or(run.created),
         ..RunSummary::default()

@@ -33,6 +33,14 @@ pub(crate) enum Exit {
     Interrupted = 130,
 }
 
+impl Exit {
+    /// An unknown code counts as a problem of the machine.
+    pub(crate) fn of(code: u32) -> Self {
+        let known = [Self::Ok, Self::Problems, Self::Usage, Self::Differences, Self::Refused, Self::Interrupted];
+        known.into_iter().find(|exit| *exit as u32 == code).unwrap_or(Self::Environment)
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         Self::from(exit as u8)

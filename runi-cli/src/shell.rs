@@ -17,6 +17,8 @@ pub(crate) struct Shell {
     verbose: bool,
     /// The first error when writing to stdout. It is `BrokenPipe` if the reader has stopped reading.
     stdout_error: RefCell<Option<std::io::Error>>,
+    /// What would have gone to stdout and to stderr, if a command on another machine prints it.
+    recorded: Option<RefCell<(String, String)>>,
 }
 
 /// The color of a status word.
@@ -30,9 +32,19 @@ pub(crate) enum Tone {
 
 impl Shell {
     pub(crate) fn new(global: &Global) -> Self {
-        let shell = Self { color: global.color, quiet: global.quiet, verbose: global.verbose > 0, stdout_error: RefCell::new(None) };
+        let shell = Self { color: global.color, verbose: global.verbose > 0, recorded: None, ..Self::recording(global.quiet) };
         logging::init(global.verbose, shell.colors_stderr());
         shell
+    }
+
+    /// A shell that keeps all texts for [`Self::recorded`].
+    pub(crate) fn recording(quiet: bool) -> Self {
+        Self { color: ColorChoice::Always, quiet, verbose: false, stdout_error: RefCell::new(None), recorded: Some(RefCell::default()) }
+    }
+
+    /// The texts for stdout and for stderr, with colors.
+    pub(crate) fn recorded(&self) -> (String, String) {
+        self.recorded.as_ref().map(RefCell::take).unwrap_or_default()
     }
 
     pub(crate) fn colors_stderr(&self) -> bool {
@@ -69,7 +81,9 @@ impl Shell {
     }
 
     fn write_stdout(&self, mut out: impl Write, parts: &[&str]) {
-        if self.stdout_error.borrow().is_none() {
+        if let Some(recorded) = &self.recorded {
+            recorded.borrow_mut().0.extend(parts.iter().copied());
+        } else if self.stdout_error.borrow().is_none() {
             let written = parts.iter().try_for_each(|part| out.write_all(part.as_bytes())).and_then(|()| out.flush());
             *self.stdout_error.borrow_mut() = written.err();
         }
@@ -95,13 +109,16 @@ impl Shell {
     /// Writes to stderr, unless `--quiet` is set.
     pub(crate) fn message(&self, text: &str) {
         if !self.quiet {
-            write_stderr(self.colors_stderr(), text);
+            self.error_text(text);
         }
     }
 
     /// Writes an error to stderr, also with `--quiet`.
     pub(crate) fn error_text(&self, text: &str) {
-        write_stderr(self.colors_stderr(), text);
+        match &self.recorded {
+            Some(recorded) => recorded.borrow_mut().1.extend([text.trim_end_matches('\n'), "\n"]),
+            None => write_stderr(self.colors_stderr(), text),
+        }
     }
 
     /// Writes a right-aligned word and a text to stderr, unless `--quiet` is set.
@@ -112,9 +129,9 @@ impl Shell {
     /// Writes an error and its hints to stderr, and returns the exit code.
     pub(crate) fn error(&self, error: &CommandError) -> ExitCode {
         let code = error.code.as_ref().map_or_else(String::new, |code| format!("[{code}]"));
-        write_stderr(self.colors_stderr(), &format!("\x1b[1;31merror{code}\x1b[0m: {}", error.message));
+        self.error_text(&format!("\x1b[1;31merror{code}\x1b[0m: {}", error.message));
         for hint in &error.hints {
-            write_stderr(self.colors_stderr(), &format!("  \x1b[1;36mhelp\x1b[0m: {hint}"));
+            self.error_text(&format!("  \x1b[1;36mhelp\x1b[0m: {hint}"));
         }
         error.exit.into()
     }

@@ -2,11 +2,16 @@
 
 use crate::shell::write_stderr;
 use crate::workspace::GIVEN_SECRETS;
+use runi_agent::JOB_REQUEST;
 use runi_agent::slice::{NOT_ISOLATED, Slice};
 use runi_engine::run::{GivenSecret, StepSlice};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use zeroize::Zeroizing;
+
+/// The request of the erasure or the replay that this slice is for.
+pub(crate) static JOB: OnceLock<Zeroizing<Vec<u8>>> = OnceLock::new();
 
 static STEPS: OnceLock<BTreeMap<String, Vec<StepSlice>>> = OnceLock::new();
 
@@ -35,7 +40,11 @@ pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
         }
         let _ = STEPS.set(slice.steps.iter().map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect())).collect());
     }
-    let secrets = slice.take_secrets().into_iter().map(|(reference, value)| (reference, GivenSecret::new(value)));
+    let mut secrets = slice.take_secrets();
+    if let Some(request) = secrets.remove(JOB_REQUEST) {
+        let _ = JOB.set(request);
+    }
+    let secrets = secrets.into_iter().map(|(reference, value)| (reference, GivenSecret::new(value)));
     let _ = GIVEN_SECRETS.set(secrets.collect());
     Some(Ok(slice.arguments.clone()))
 }

@@ -44,6 +44,13 @@ impl Agents {
         receiver
     }
 
+    /// The id of the data directory that an agent has for a herd.
+    pub(crate) fn directory(&self, name: &str, herd: &str) -> Option<String> {
+        let connected = lock(&self.connected);
+        let directories = &connected.get(name)?.offer.directories;
+        directories.get(herd).or_else(|| directories.get("*")).cloned()
+    }
+
     pub(crate) fn disconnect(&self, name: &str) {
         lock(&self.connected).remove(name);
     }

@@ -11,8 +11,8 @@ use crate::metrics::Rounds;
 use crate::records::{has_ended, put_run, run_key};
 use crate::run_tokens::Issuer;
 use crate::vault::Vault;
-use runi_api::v1::Run;
 use runi_api::v1::run::State;
+use runi_api::v1::{JobOutput, Run};
 use runi_model::sql::SqlEngine;
 use runi_telemetry::{Telemetry, Work};
 use serde::Serialize;
@@ -77,13 +77,15 @@ impl Cluster {
 
     /// Stores a run, unless it has changed since it was read, or another run changes the same sums at the same time.
     pub(crate) async fn save(&self, run: &Run, revision: u64) -> Result<bool, BarnError> {
-        self.save_work(run, revision, Work::default()).await
+        self.save_work(run, revision, Work::default(), None).await
     }
 
     /// The same with what its agent has reported.
-    pub(crate) async fn save_work(&self, run: &Run, revision: u64, work: Work) -> Result<bool, BarnError> {
+    pub(crate) async fn save_work(&self, run: &Run, revision: u64, work: Work, output: Option<&JobOutput>) -> Result<bool, BarnError> {
         let mut transaction = put_run(Transaction::default().require(run_key(&run.id), revision), run);
-        if has_ended(run) {
+        if has_ended(run) && run.job().is_some() {
+            transaction = self.end_job(transaction, run, output)?;
+        } else if has_ended(run) {
             transaction = self.credit(transaction, run)?;
             if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
                 transaction = drift::prove(&self.barn, transaction, run)?;

@@ -8,6 +8,8 @@ use crate::budgets::{self, budgets};
 use crate::cluster::Cluster;
 use crate::decisions::Round;
 use crate::deployment::Deployment;
+use crate::erasures::{self, Holds};
+use crate::jobs;
 use crate::machines::KnownMachine;
 use crate::overrides;
 use crate::records::{self, MACHINES, deployment_key, latest_key, put_run};
@@ -101,9 +103,10 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
     let nodes = cluster.agents.nodes(&cluster.drained()?, &cluster.full_machines()?);
     let mut load = Load::new(&nodes, herds.values(), running());
     let mut round = Round::new(load.clone());
-    let mut active: BTreeSet<String> = running().map(latest_key).collect();
+    let mut active: BTreeSet<String> = running().filter(|run| !run.job().is_preview()).map(latest_key).collect();
+    let holds = Holds::of(&cluster.barn, &queue, &herds, &nodes)?;
     // The queue has the oldest runs first.
-    let whole = queue.iter().map(|(run, _)| run).filter(|run| run.interval.is_empty());
+    let whole = queue.iter().map(|(run, _)| run).filter(|run| !takes_newest(run));
     let newest: BTreeMap<String, String> = whole.map(|run| (latest_key(run), run.artifact.clone())).collect();
     let mut deployments: BTreeMap<String, Option<Deployment>> = BTreeMap::new();
     // The first run of each herd that waits until others end.
@@ -136,8 +139,7 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             _ => continue,
         }
         let scenario = latest_key(&run);
-        // No other run processes the interval of this one, so it gets the newest version instead.
-        if run.interval.is_empty() && newest.get(&scenario).is_some_and(|newest| *newest != run.artifact) {
+        if !takes_newest(&run) && newest.get(&scenario).is_some_and(|newest| *newest != run.artifact) {
             change(&mut run, State::Skipped, "a newer version of the scenario runs instead");
             cluster.save(&run, revision).await?;
             continue;
@@ -148,18 +150,22 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             deployments.insert(key.clone(), deployment);
         }
         let deployment = deployments.get(&key).and_then(Option::as_ref);
-        let Some(deployed) = deployment.and_then(|deployment| deployment.scenarios.get(&run.scenario)) else {
+        let Some(deployed) = deployment.and_then(|deployment| jobs::needs(deployment, &run)) else {
             change(&mut run, State::Skipped, "the scenario is not declared any more");
             cluster.save(&run, revision).await?;
             continue;
         };
-        if !run.interval.is_empty() && !backfill::fits(&run, deployed) {
+        if !run.interval.is_empty() && !backfill::fits(&run, &deployed) {
             change(&mut run, State::Skipped, "the scenario has another interval or another herd now");
             cluster.save(&run, revision).await?;
             continue;
         }
+        if let Some(reason) = holds.reason(&run, &active) {
+            explanations.extend(explained(run, revision, reason));
+            continue;
+        }
         // Both would write the same outputs.
-        if active.contains(&scenario) {
+        if active.contains(&scenario) && !run.job().is_preview() {
             explanations.extend(explained(run, revision, "waits for an earlier run of the same scenario".to_owned()));
             continue;
         }
@@ -175,7 +181,8 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
                 continue;
             }
         }
-        if let Some(reason) = budgets.get(&run.herd).and_then(budgets::stop) {
+        // The law does not wait for the next month.
+        if let Some(reason) = budgets.get(&run.herd).filter(|_| !run.job().is_for_herd()).and_then(budgets::stop) {
             explanations.extend(explained(run, revision, reason));
             continue;
         }
@@ -187,7 +194,10 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
             continue;
         }
         // The quotas and the overrides may have changed since the run was created.
-        overrides::prepare(&cluster.barn, &mut run, deployed, herd)?;
+        overrides::prepare(&cluster.barn, &mut run, &deployed, herd)?;
+        if let Some(deployment) = deployment.filter(|_| run.job().is_for_herd()) {
+            erasures::fit(&cluster.barn, &mut run, deployment, herd, &nodes)?;
+        }
         let request = Request::of(&run);
         ready.push(request.clone());
         match load.place(&request, &nodes) {
@@ -209,17 +219,18 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
                 }
                 run.agent.clone_from(&placed.agent.name);
                 run.executors.iter_mut().zip(placed.executors).for_each(|(executor, node)| executor.agent.clone_from(&node.name));
-                if let Some(deployment) = deployment.filter(|_| !run.interval.is_empty()) {
+                if let Some(deployment) = deployment.filter(|_| takes_newest(&run)) {
                     run.artifact.clone_from(&deployment.artifact);
                     run.again |= backfill::reads_new_rows(&cluster.barn, &run)?;
                 }
-                active.insert(scenario);
+                active.extend(Some(scenario).filter(|_| !run.job().is_preview()));
                 starts.push(Start {
                     revision,
                     round: round.id.clone(),
                     secrets: deployed.secrets.clone(),
                     outputs: deployment.and_then(|deployment| deployment.outputs.clone()).unwrap_or_default(),
                     network: herd.map(|herd| herd.isolation.network.clone()).unwrap_or_default(),
+                    doubts: holds.doubts(&run),
                     run,
                 });
             }
@@ -233,6 +244,11 @@ async fn round(cluster: &Cluster, is_new: bool) -> Result<(), BarnError> {
     started.into_iter().collect::<Result<(), _>>()?;
     let saved = stream::iter(explanations).map(|(run, revision)| async move { cluster.save(&run, revision).await.map(drop) });
     saved.buffer_unordered(AT_ONCE).try_collect::<()>().await
+}
+
+/// Whether a run gets the newest version of its scenario, because no other run would process its interval or do its job.
+fn takes_newest(run: &Run) -> bool {
+    !run.interval.is_empty() || run.job().is_some()
 }
 
 /// A machine that has an executor for the agent of a run, and does not belong to the cluster any more.
@@ -289,11 +305,12 @@ struct Start {
     secrets: BTreeMap<String, bool>,
     outputs: String,
     network: Network,
+    doubts: Vec<String>,
 }
 
 /// Gives a run to its agent, unless it has changed meanwhile, or cannot start.
 async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), BarnError> {
-    let Start { mut run, revision, round, secrets, outputs, network } = ready;
+    let Start { mut run, revision, round, secrets, outputs, network, doubts } = ready;
     let secrets = match cluster.secrets_of(&run, &secrets).await? {
         Ok(secrets) => secrets,
         Err(reason) => {
@@ -302,7 +319,7 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
             return Ok(());
         }
     };
-    let agent = run.agent.clone();
+    let (agent, job) = (run.agent.clone(), cluster.job_request(&run)?);
     let machine = format!("{MACHINES}{agent}");
     let Some((KnownMachine { is_drained: false, .. }, machine_revision)) = records::json(&cluster.barn, &machine)? else { return Ok(()) };
     // Before the values leave the cluster, it is stored who gets them.
@@ -330,7 +347,8 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         let action = format!("got {} for the run {} of `{}`", names.join(", "), run.id, run.scenario);
         transaction = record_for(only(&run.herd), transaction, &agent, action)?;
     }
-    if !cluster.commit_run(transaction, &run, Work::default()).await? {
+    let directories = cluster.used_directories(&run)?;
+    if !cluster.commit_run(cluster.with_directory(transaction, &run)?, &run, Work::default()).await? {
         return Ok(());
     }
     let key = cluster.vault.file_key(&run.herd).to_vec().into();
@@ -340,7 +358,20 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         Network::Everything => (true, Vec::new()),
     };
     let token = cluster.run_tokens.token(&run, &cluster.issuer()?)?;
-    let order = api::Start { run: Some(run.clone()), policy: policy.to_owned(), secrets, network, key, hosts, outputs, token, peers };
+    let order = api::Start {
+        run: Some(run.clone()),
+        policy: policy.to_owned(),
+        secrets,
+        network,
+        key,
+        hosts,
+        outputs,
+        token,
+        peers,
+        job,
+        directories,
+        doubts,
+    };
     if !cluster.agents.send(&agent, Order { order: Some(order::Order::Start(order)) }) {
         let revision = cluster.barn.get(&records::run_key(&run.id))?.map_or(0, |entry| entry.revision);
         lose(&mut run, &format!("the agent `{agent}` did not get it"));

@@ -10,8 +10,7 @@ use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{Format, Pipeline, Resources as Needed, is_bucket};
-use runi_model::name::slug;
+use runi_model::ir::{DEFAULT_MEMORY, Format, Pipeline, Resources as Needed, is_bucket};
 use runi_model::schedule::{Schedule, Trigger};
 use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
@@ -94,6 +93,13 @@ pub(crate) struct Fetched {
 }
 
 impl Deployed {
+    /// What a job needs that uses these scenarios: all of their secrets, and the resources of the largest. `None` if there are none.
+    pub(crate) fn in_one_slice<'d>(scenarios: impl Iterator<Item = &'d Self> + Clone) -> Option<Self> {
+        let largest = scenarios.clone().max_by_key(|deployed| deployed.resources.unwrap_or_default().memory.unwrap_or(DEFAULT_MEMORY))?;
+        let secrets = scenarios.flat_map(|deployed| deployed.secrets.clone()).collect();
+        Some(Self { secrets, step_resources: BTreeMap::new(), ..largest.clone() })
+    }
+
     /// What the slices of its steps need, and then that of the run.
     pub(crate) fn slices(&self) -> Vec<Needed> {
         self.step_resources.values().flat_map(|step| step.slices()).chain([self.resources.unwrap_or_default()]).collect()
@@ -119,12 +125,10 @@ impl Declared {
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
         let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
         let mut followed = followed(pipelines);
-        // Scenarios without a herd belong to one with the name of the workspace.
-        let own_herd = slug(artifact.name());
         let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
             let after = graph.upstream(at).iter().filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone())).collect();
             let deployed = Deployed {
-                herd: pipeline.herd.clone().unwrap_or_else(|| own_herd.clone()),
+                herd: pipeline.herd_in(artifact.name()),
                 digest: digest(pipeline, manifest.environments.get(environment)),
                 outputs: catalog::outputs(pipeline, manifest.environments.get(environment)),
                 after,

@@ -54,7 +54,8 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
     let queue = if unproven.is_empty() { Vec::new() } else { records::queue(barn)? };
     let waiting = queue.iter().map(|(run, _)| run).filter(|run| run.workspace == *workspace && run.environment == *environment);
     // A schedule that keeps trying must not hide that nothing succeeds.
-    let waiting: BTreeSet<&str> = waiting.filter(|run| !has_ended(run) && run.due.is_none()).map(|run| run.scenario.as_str()).collect();
+    let waiting: BTreeSet<&str> =
+        waiting.filter(|run| !has_ended(run) && run.due.is_none() && !run.job().is_some()).map(|run| run.scenario.as_str()).collect();
     for entry in unproven {
         let scenario = entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned();
         // A run may have succeeded just now.

@@ -5,6 +5,7 @@ use crate::artifacts::blocking;
 use crate::barn::BarnError;
 use crate::cluster::{Cluster, status};
 use crate::deployment::{Deployment, Fetched, Release};
+use crate::jobs::{ERASURE_VERBS, REPLAY_VERBS};
 use crate::records::{ALL, DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
 use crate::roles::StoredHerd;
 use crate::tidy::{KEPT_RELEASES, KEPT_RUNS};
@@ -157,6 +158,7 @@ impl Cluster {
             }
             if !has_ended(&run)
                 || run.attempt == 0
+                || run.job().is_some()
                 || !question.covers(&run.herd)
                 || !ended.is_some_and(|ended| question.period.contains(&ended))
             {
@@ -229,23 +231,34 @@ fn shows(output: &FieldOutput) -> String {
     }
 }
 
-/// Divides the records into those about approvals, refusals and all others.
-fn audit(records: &[AuditRecord]) -> [Exhibit; 3] {
+/// Divides the records into those about approvals, refusals and all others. Erasures and replays are among the others, and have exhibits, too.
+fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
     let columns = ["time", "who", "action", "reason"];
     let mut approvals = exhibit("approvals", "Proposals and approvals", &columns[..3], "Runi knows accounts, but not who uses them.");
     let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account in a minute.";
     let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
     let gap = "Calls that only read are not recorded. The hash proves something only if you compare it with one that you keep elsewhere.";
     let mut others = exhibit("audit", "Other records of the audit log", &columns[..3], gap);
+    let gap = "Only those with `--cluster` are recorded. One without an end has not ended in the period.";
+    let (mut erasures, mut replays) =
+        (exhibit("erasures", "Erasures", &columns[..3], gap), exhibit("replays", "Replays", &columns[..3], gap));
+    erasures.gaps.push(
+        "No record names the person. Keep the id of the erasure with the request, and its report with what was not searched.".to_owned(),
+    );
     for AuditRecord { time: when, who, action, refused } in records {
         let when = time(when.unwrap_or_default());
+        for (exhibit, verbs) in [(&mut erasures, ERASURE_VERBS), (&mut replays, REPLAY_VERBS)] {
+            if verbs.iter().any(|verb| action.starts_with(verb)) {
+                add(exhibit, &[&when, who, action]);
+            }
+        }
         match refused.is_empty() {
             false => add(&mut refusals, &[&when, who, action, refused]),
             true if VERBS.iter().any(|verb| action.starts_with(verb)) => add(&mut approvals, &[&when, who, action]),
             true => add(&mut others, &[&when, who, action]),
         }
     }
-    let mut exhibits = [approvals, refusals, others];
+    let mut exhibits = [approvals, refusals, others, erasures, replays];
     if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
         let since = time(first.time.unwrap_or_default());
         let gap = format!("An export has {MAX_RECORDS} records, so those before {since} are missing. Export a shorter period for them.");

@@ -38,6 +38,7 @@
 //! metadata    the history of a dataset: runs, contracts and annotations
 //! drift       where the cluster is not as it was declared
 //! runs        the life of a run
+//! jobs        erasures and replays, as runs
 //! backfill    runs for hours, days and months
 //! schedules   start runs when they are due
 //! usage       counts what runs have used, and tells receivers of telemetry
@@ -73,12 +74,14 @@ mod dashboard;
 mod decisions;
 mod deployment;
 mod drift;
+mod erasures;
 mod evidence;
 mod format;
 mod founder;
 mod gitops;
 mod growth;
 mod identity;
+mod jobs;
 mod leave;
 mod limits;
 mod links;

@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime};
 use tonic::Status;
 
 const HISTORY: &str = "history/";
+const EXAMPLES: &str = "examples/";
 /// How long the runs of a scenario are kept after its removal.
 const KEPT_TIME: Duration = Duration::from_secs(90 * 24 * 3600);
 /// How many runs of a scenario are kept, and how many contracts of a dataset.
@@ -70,8 +71,9 @@ pub(crate) fn remember_run(
     for old in barn.list_back(&prefix, "", KEPT_RUNS + 10)?.into_iter().skip(KEPT_RUNS - 1) {
         transaction = transaction.remove(old.key);
     }
-    // A run that was cancelled, or that another one has replaced, says nothing about the data.
-    if (matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT)) && !is_idle(run, last)? {
+    // A job, or a run that was cancelled or that another one has replaced, says nothing about the data.
+    let is_result = matches!(run.state(), State::Succeeded | State::Failed) || run.reason.contains(WHOSE_OUTPUT);
+    if is_result && !run.job().is_some() && !is_idle(run, last)? {
         transaction = transaction.put(result, run.encode_to_vec());
     }
     Ok(transaction.put(format!("{prefix}{}", run.id), run.encode_to_vec()))
@@ -87,14 +89,14 @@ fn is_idle(run: &RunSummary, last: Option<Entry>) -> Result<bool, BarnError> {
 }
 
 fn examples_key(run: &Run) -> String {
-    format!("examples/{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario))
+    format!("{EXAMPLES}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario))
 }
 
 /// Replaces the examples of the quarantined rows of a scenario with those of a run.
 pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<QuarantinedRow>) -> Result<(), BarnError> {
     let result = format!("{RESULTS}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
     let results = barn.list(&tracks::moved_prefix(&result), "", ALL)?.0.into_iter().chain(barn.get(&result)?);
-    if is_idle(&runi_catalog::summarize(run), results.max_by_key(|entry| entry.revision))? {
+    if run.job().is_some() || is_idle(&runi_catalog::summarize(run), results.max_by_key(|entry| entry.revision))? {
         return Ok(());
     }
     let (key, examples) = (examples_key(run), Examples { run: run.id.clone(), rows });
@@ -110,6 +112,12 @@ pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<Quaranti
         return Ok(());
     }
     barn.commit(transaction).await.map(drop)
+}
+
+/// Removes the examples of all scenarios in the herd and the environment of a run.
+pub(crate) fn forget_examples(barn: &Barn, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
+    let (stored, _) = barn.list(&format!("{EXAMPLES}{}", scenario_path(&run.workspace, &run.environment, &run.herd, "")), "", ALL)?;
+    stored.iter().try_fold(transaction, |transaction, entry| Ok(transaction.revoke(&message::<Examples>(entry)?.run)))
 }
 
 /// Only the last run of a scenario has examples.

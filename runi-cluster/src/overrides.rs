@@ -70,7 +70,7 @@ pub(crate) fn prepare(barn: &Barn, run: &mut Run, deployed: &Deployed, herd: Opt
 }
 
 /// A scenario with the limits of its overrides. `None` if it has none.
-fn with_limits(deployed: &Deployed, scenario: &str, overrides: &[Override]) -> Result<Option<Deployed>, String> {
+pub(crate) fn with_limits(deployed: &Deployed, scenario: &str, overrides: &[Override]) -> Result<Option<Deployed>, String> {
     let mut limited: Option<Deployed> = None;
     for Override { name, value, .. } in overrides.iter().filter(|one| one.scenario == scenario) {
         let resources = limited.get_or_insert_with(|| deployed.clone()).resources.get_or_insert_default();

@@ -10,11 +10,14 @@
 //! | `contracts/DATASET/ID` | a contract that a dataset has had |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | what the cluster runs |
+//! | `directories/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/ID` | a data directory in which a scenario has run |
 //! | `ended/RUN` | nothing; there from the end of a run until the schedules have noticed it |
 //! | `examples/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | some rows that the last run has quarantined; has a lease |
 //! | `fleets/HASH` | what the agents have offered in some rounds |
 //! | `growth` | the machines that the cluster has added by itself |
 //! | `issuer` | the address of the machine that has founded the cluster, as an issuer of tokens for runs |
+//! | `jobs/RUN/output` | what an erasure or a replay has printed, encrypted; has a lease |
+//! | `jobs/RUN/request` | what it has to do, encrypted; there until its run ends |
 //! | `keys` | the fingerprint of the keys that members have on their disks |
 //! | `latest/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the newest run |
 //! | `lease/…` | the leases of the Barn itself |
@@ -130,6 +133,10 @@ pub(crate) fn latest_key(run: &Run) -> String {
     format!("latest/{}/{}/{}", slug(&run.workspace), slug(&run.environment), run.scenario)
 }
 
+pub(crate) fn job_request_key(run: &Run) -> String {
+    format!("jobs/{}/request", run.id)
+}
+
 pub(crate) fn log_prefix(run: &str) -> String {
     format!("logs/{run}/")
 }
@@ -193,9 +200,10 @@ pub(crate) fn has_ended(run: &Run) -> bool {
 pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
     let queue = format!("{QUEUE}{}", run.id);
     let transaction = transaction.put(run_key(&run.id), run.encode_to_vec());
-    if has_ended(run) {
-        transaction.remove(queue).put(format!("{ENDED}{}", run.id), Vec::new())
-    } else {
-        transaction.put(queue, Vec::new())
+    match has_ended(run) {
+        false => transaction.put(queue, Vec::new()),
+        // Schedules go on as if there had been no job.
+        true if run.job().is_some() => transaction.remove(queue).remove(job_request_key(run)),
+        true => transaction.remove(queue).put(format!("{ENDED}{}", run.id), Vec::new()),
     }
 }

@@ -18,7 +18,7 @@ use runi_api::v1::agents_server::AgentsServer;
 use runi_api::v1::cluster_server::ClusterServer;
 use runi_api::v1::logins_server::LoginsServer;
 use runi_api::v1::machines_server::MachinesServer;
-use runi_api::{DESCRIPTORS, MAX_MESSAGE};
+use runi_api::{DESCRIPTORS, MAX_JOB, MAX_MESSAGE};
 use runi_model::error::with_causes;
 use std::convert::Infallible;
 use std::io;
@@ -67,7 +67,9 @@ pub(crate) async fn serve(
         people: ClusterServer::new(ClusterService(cluster.clone()))
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE),
-        agents: AgentsServer::new(AgentsService(cluster.clone())).max_encoding_message_size(MAX_MESSAGE),
+        agents: AgentsServer::new(AgentsService(cluster.clone()))
+            .max_decoding_message_size(2 * MAX_JOB + (1 << 20))
+            .max_encoding_message_size(MAX_MESSAGE),
         logins: LoginsServer::new(LoginsService(cluster.clone())),
         machines: MachinesServer::new(MachinesService(cluster.clone())),
         limits: Arc::clone(&limits),

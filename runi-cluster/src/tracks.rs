@@ -96,7 +96,7 @@ fn add(
             tracks.push(path);
         }
     }
-    if run.state() == State::Succeeded && !drift::is_outdated(barn, run)? {
+    if run.state() == State::Succeeded && !run.job().is_some() && !drift::is_outdated(barn, run)? {
         transaction = catalog::deliver(transaction, &tracks, summary)?;
     }
     Ok(transaction)

@@ -131,6 +131,14 @@ impl Cluster {
         for (run, work) in runs {
             let Some(mut transition) = Transition::of(&self.barn, run, work)? else { continue };
             let Transition { run: told, attempt, end, .. } = &mut transition;
+            if let Some(attempt) = attempt {
+                let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
+                transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
+            }
+            // A job costs something. But it must not cause an alert about its scenario, or end one.
+            if run.job().is_some() {
+                continue;
+            }
             let ((totals, _), has_changed) = match sums.entry(format!("{TOTALS}{}", scenario_key(&told.scenario))) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(place) => {
@@ -140,8 +148,6 @@ impl Cluster {
             };
             if let Some(attempt) = attempt {
                 totals.add_attempt(attempt, &told.work);
-                let memory = reserved(run).map(|(_, limits)| limits.memory).fold(0, u64::saturating_add);
-                transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
             }
             if let Some((cause, time)) = *end {
                 totals.add_run(cause, time);

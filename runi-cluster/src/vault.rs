@@ -97,6 +97,11 @@ impl Vault {
         self.derive("runi 2026-12-21 key for the files of a herd", herd)
     }
 
+    /// Tells requests apart. Without the root key, nobody can try out what one has said.
+    pub(crate) fn request_hash(&self, request: &[u8]) -> String {
+        blake3::keyed_hash(&self.derive("runi 2026-12-26 key for the hashes of requests", ""), request).to_hex().to_string()
+    }
+
     /// Encrypts a value. The nonce comes first.
     pub(crate) fn seal(&self, label: Label<'_>, value: &[u8]) -> io::Result<Vec<u8>> {
         let nonce = *random::<NONCE_LEN>()?;

@@ -7,8 +7,6 @@
 use crate::digest;
 use crate::error::EngineError;
 use chrono::{DateTime, SecondsFormat, Utc};
-use runi_model::ir::Pipeline;
-use runi_model::name::slug;
 use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord};
 use runi_state as state;
 use serde::{Deserialize, Serialize};
@@ -25,18 +23,11 @@ const GENESIS: &str = "blake3:00000000000000000000000000000000000000000000000000
 #[derive(Debug)]
 pub struct RunLog {
     root: PathBuf,
-    /// Relative to `.runi`.
-    name: String,
     path: PathBuf,
 }
 
 /// Relative to `.runi`.
 const LOG: &str = "runs/log.jsonl";
-
-/// The directory that an agent shows to the runs of a scenario as their `.runi`. It starts in the `.runi` of the data directory, and ends with `/`.
-pub(crate) fn cluster_state(project: &str, pipeline: &Pipeline) -> String {
-    format!("cluster/{}/{}/{}/", slug(project), slug(&pipeline.environment), pipeline.slug)
-}
 
 /// The alerts of a run. They have their own line because they are sent after the run is logged.
 #[derive(Debug, Serialize, Deserialize)]
@@ -83,13 +74,7 @@ impl RunLog {
     /// The log of the workspace at `root`. Creates nothing.
     #[must_use]
     pub fn at(root: &Path) -> Self {
-        Self::below(root, "")
-    }
-
-    /// The log in a directory of `.runi`, such as [`cluster_state`].
-    pub(crate) fn below(root: &Path, directory: &str) -> Self {
-        let name = format!("{directory}{LOG}");
-        Self { root: root.to_owned(), path: root.join(state::DIRECTORY).join(&name), name }
+        Self { root: root.to_owned(), path: root.join(state::DIRECTORY).join(LOG) }
     }
 
     /// Appends a record and syncs the file.
@@ -111,7 +96,7 @@ impl RunLog {
     }
 
     fn write(&self, entry: &impl Serialize) -> Result<(), EngineError> {
-        state::writable_path(&self.root, &self.name)?;
+        state::writable_path(&self.root, LOG)?;
         let io = |action| EngineError::io(action, &self.path);
         let mut file = OpenOptions::new().create(true).read(true).append(true).open(&self.path).map_err(io("open"))?;
         file.lock().map_err(io("lock"))?;
@@ -201,7 +186,7 @@ impl RunLog {
 
     fn bytes(&self, start: u64) -> Result<Vec<u8>, EngineError> {
         let mut bytes = Vec::new();
-        let file = File::open(state::readable_path(&self.root, &self.name)?);
+        let file = File::open(state::readable_path(&self.root, LOG)?);
         match file.and_then(|mut file| file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes))) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(EngineError::io("read", &self.path)(error)),
             _ => Ok(bytes),

@@ -15,6 +15,8 @@ use uuid::Uuid;
 
 /// The directory in a workspace for Runi's own files.
 pub const DIRECTORY: &str = ".runi";
+/// The directory in it through which erasures tell a scenario that an input has only lost rows. In a cluster, those of other herds see it, too.
+pub const REWRITES: &str = "rewrites";
 
 /// A path in `.runi` that cannot be used.
 #[derive(Debug, thiserror::Error)]

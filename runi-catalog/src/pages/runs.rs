@@ -7,6 +7,7 @@ use crate::summary::{self, sum, without_credentials};
 use maud::{Markup, html};
 use runi_api::v1::run::State;
 use runi_api::v1::{BrokenRule, CheckResult, QuarantinedRow, Run, RunSummary};
+use runi_model::name::slug;
 use runi_model::record::{FileRecord, RunRecord, StageRecord};
 use runi_model::text::{bytes, duration, number, plural};
 use std::cmp::Reverse;
@@ -30,7 +31,7 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             false => Default::default(),
         };
         [
-            html! { a href=(Name::Run(&run.id).file()) { (run.scenario) " " (run.interval) } small { (timestamp(run.time)) " · " (run.environment) } },
+            html! { a href=(Name::Run(&run.id).file()) { (run.scenario) " " (run.interval) @if run.job().is_some() { " " (run.job().label()) } } small { (timestamp(run.time)) " · " (run.environment) } },
             html! { (state(run.state())) @if run.state() != State::Succeeded { small { (sentence(&run.reason)) } } },
             read,
             quarantined,
@@ -102,7 +103,7 @@ pub fn run(site: &Site<'_>, run: &Run, catalog: Option<&Catalog>, examples: &[Qu
             (table("Events", ["Time", "Event"], run.events.iter().map(|event| [timestamp(event.time), sentence(&without_credentials(&event.message))])))
         }
     };
-    site.page(Name::Runs, &format!("Run of {}", run.scenario), &content)
+    site.page(Name::Runs, format!("Run of {} {}", run.scenario, run.job().label()).trim_end(), &content)
 }
 
 fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Catalog>) -> Markup {
@@ -184,7 +185,9 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
             }
             (broken_rules(&run.broken_rules))
             @if run.state() == State::Succeeded {
-                p { (sentence(&format!("`runi replay {}` lists the rows, and says how mended ones reach the outputs.", run.scenario))) }
+                @let place = site.viewer.map(|_| format!(" --cluster --workspace {} --env {}", slug(&run.workspace), run.environment));
+                @let command = format!("runi replay {}{}", run.scenario, place.unwrap_or_default());
+                p { (sentence(&format!("`{command}` lists the rows that still wait, and says how mended ones reach the outputs."))) }
             }
         }
     };

@@ -1,5 +1,6 @@
 //! `runi erase`: removes the rows of a person from all outputs.
 
+use super::job::{self, ClusterArgs, Site};
 use super::run::{interrupt_flag, print_swept};
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
@@ -7,18 +8,21 @@ use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use runi_agent::JobReport;
+use runi_api::v1::{Erasure, StartJobRequest};
 use runi_engine::erase::{EraseError, Found, PlaceKind, PlaceReport, Report, Request, erase};
 use runi_engine::run::RunOptions;
 use runi_engine::sink::sweep;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without `--yes`, it only says what it would do. The exit code is 1 if something about the person may remain.\n\nExamples:\n  runi erase Order.email=ann@example.com\n  runi erase Order.email=ann@example.com --yes --format json"
+    after_help = "Without `--yes`, it only says what it would do. The exit code is 1 if something about the person may remain.\n\nExamples:\n  runi erase Order.email=ann@example.com\n  runi erase Order.email=ann@example.com --yes --format json\n  runi erase Order.email=ann@example.com --cluster"
 )]
 pub(crate) struct EraseArgs {
     /// CONTRACT.FIELD=VALUE, or CONTRACT.FIELD to read the value from stdin
@@ -39,35 +43,95 @@ pub(crate) struct EraseArgs {
     /// Remove the rows that tell the person's keys, even if a place that needs them cannot be reached
     #[arg(long)]
     pub keep_going: bool,
+    #[command(flatten)]
+    pub place: ClusterArgs,
+    /// Herd in the cluster, if the scenarios are in several
+    #[arg(long, value_name = "NAME", requires = "cluster")]
+    pub herd: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
 }
 
+const EXAMPLE: &str = "write it as in `runi erase Customer.email=ann@example.com`";
+
 pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = request(args, shell)?;
-    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], args.format == DataFormat::Json, shell)? {
+    let (erasure, is_json) = (request(args, shell)?, args.format == DataFormat::Json);
+    if !args.place.cluster {
+        return work(&erasure, &Site { global, shell, is_json, job: None }, &mut JobReport::default());
+    }
+    let request = StartJobRequest { erasure: Some(erasure), json: is_json, ..StartJobRequest::default() };
+    Ok(job::print(&job::start(request, &args.place, global, shell)?, shell))
+}
+
+/// Erases here, which may be a slice. `done` gets what the cluster records.
+pub(super) fn work(erasure: &Erasure, site: &Site<'_>, done: &mut JobReport) -> Result<Exit, CommandError> {
+    let shell = site.shell;
+    // Programs can ask a cluster without this command.
+    check_value(&erasure.value)?;
+    let (workspace, mut pipelines) = match site.select(&[])? {
         Ok(selected) => selected,
         Err(exit) => return Ok(exit),
     };
-    let options = options(&workspace, &pipelines, global, args.yes, shell)?;
+    let (name, mut other_readers) = (&workspace.manifest().name, Vec::new());
+    if let Some(job) = site.job {
+        if !site.global.variables.is_empty() {
+            match (Site { global: &Global { variables: Vec::new(), ..site.global.clone() }, ..*site }).select(&[])? {
+                Ok((_, declared)) => pipelines = with_declared(pipelines, &declared),
+                Err(exit) => return Ok(exit),
+            }
+        }
+        (pipelines, other_readers) = pipelines.into_iter().partition(|pipeline| pipeline.herd_in(name) == job.herd);
+    }
+    let request = Request {
+        contract: erasure.contract.clone(),
+        field: erasure.field.clone(),
+        value: erasure.value.clone(),
+        with: erasure.with.iter().cloned().collect(),
+        is_one_person: erasure.one_person,
+        keeps_going: erasure.keep_going,
+        is_preview: !erasure.yes,
+        other_readers,
+    };
+    let options = options(&workspace, &pipelines, erasure.yes, site)?;
     let mut report = erase(&pipelines, &request, &options).map_err(explain)?;
     let others: Vec<String> = workspace.manifest().environments.keys().filter(|name| **name != report.environment).cloned().collect();
     if !others.is_empty() {
         report.not_searched.push(format!("other environments: {}; erase there with `--env`", quoted_list(&others)));
     }
-    match args.format {
-        DataFormat::Json => shell.print_json(&report)?,
-        DataFormat::Human => shell.print(&to_text(&report)),
+    let herds = Vec::from_iter(request.other_readers.iter().map(|pipeline| pipeline.herd_in(name)).collect::<BTreeSet<_>>());
+    if !herds.is_empty() {
+        report.not_searched.push(format!("other herds: {}; erase there with `--herd`", quoted_list(&herds)));
     }
-    if args.yes {
+    if let Some(job) = site.job {
+        report.id.clone_from(&job.id);
+        report.not_reached.extend_from_slice(&job.not_reached);
+        if !job.untold.is_empty() {
+            let readers = quoted_list(&job.untold);
+            report
+                .not_searched
+                .push(format!("the state of {readers}, which is not on this agent; a changed file counts as a new one there"));
+        }
+    }
+    if site.is_json {
+        shell.print_json(&report)?
+    } else {
+        shell.print(&to_text(&report))
+    }
+    let removed = plural(report.places.iter().map(|place| place.removed).sum(), "row");
+    let open = report.places.iter().filter(|place| !place.problems.is_empty()).count() + report.not_reached.len();
+    done.outcome = match erasure.yes {
+        true => format!("removed {removed} by `{}`; places where something may remain: {open}", report.subject),
+        false => format!("searched by `{}`", report.subject),
+    };
+    if erasure.yes {
         report.record(&options.root)?;
-        let removed = plural(report.places.iter().map(|place| place.removed).sum(), "row");
-        shell.status(Tone::Good, "Erased", &format!("{removed}; `.runi/erasures.jsonl` has the record {}", report.id));
+        let log = if site.job.is_some() { "the audit log" } else { "`.runi/erasures.jsonl`" };
+        shell.status(Tone::Good, "Erased", &format!("{removed}; {log} has the record {}", report.id));
     } else if report.places.iter().any(|place| place.kind != PlaceKind::Source && place.found.own() > 0) {
         shell.status(Tone::Note, "Next", "add `--yes` to remove these rows for good");
     }
-    if report.places.iter().all(|place| place.found == Found::default()) {
+    if report.not_reached.is_empty() && report.places.iter().all(|place| place.found == Found::default()) {
         shell.status(Tone::Warn, "Not found", "no place has this value; unless the person was erased before, check how it is spelled");
     }
     if report.is_complete() {
@@ -77,15 +141,21 @@ pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<E
     Ok(Exit::Problems)
 }
 
+/// Adds the scenarios as they are without overrides. Runs have written there before, and will do so again. Writers stay before readers.
+fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeline> {
+    let both = |pipeline: Pipeline| {
+        let other = declared.iter().find(|other| other.slug == pipeline.slug && !other.locations().eq(pipeline.locations()));
+        other.cloned().into_iter().chain([pipeline])
+    };
+    overridden.into_iter().flat_map(both).collect()
+}
+
 /// The options of a command that reads outputs. If it `writes`, too, it first completes the publishes of killed runs.
-pub(super) fn options(
-    workspace: &Workspace,
-    pipelines: &[Pipeline],
-    global: &Global,
-    writes: bool,
-    shell: &Shell,
-) -> Result<RunOptions, CommandError> {
-    let mut options = RunOptions::new(workspace::root(global)?);
+pub(super) fn options(workspace: &Workspace, pipelines: &[Pipeline], writes: bool, site: &Site<'_>) -> Result<RunOptions, CommandError> {
+    let mut options = RunOptions::new(workspace::root(site.global)?);
+    if let Some(job) = site.job {
+        options.memory_limit = job.memory;
+    }
     options.project.clone_from(&workspace.manifest().name);
     options.connectors = workspace::connectors(workspace, &options.root);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
@@ -96,39 +166,44 @@ pub(super) fn options(
         if let Some(unfinished) = swept.publishes.unfinished.pop() {
             return Err(runi_engine::error::EngineError::Unfinished(unfinished).into());
         }
-        print_swept(&swept, shell);
+        print_swept(&swept, site.shell);
     }
     Ok(options)
 }
 
 /// No message repeats the argument, because it may have the value.
-fn request(args: &EraseArgs, shell: &Shell) -> Result<Request, CommandError> {
+fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
     let (name, value) = args.subject.split_once('=').map_or((args.subject.as_str(), None), |(name, value)| (name, Some(value)));
-    let example = "write it as in `runi erase Customer.email=ann@example.com`";
     let Some((contract, field)) = name.split_once('.').filter(|_| !name.contains('@')) else {
-        return Err(CommandError::usage("the subject does not start with a contract and a field").hint(example));
+        return Err(CommandError::usage("the subject does not start with a contract and a field").hint(EXAMPLE));
     };
     if !args.surplus.is_empty() {
-        return Err(CommandError::usage("the subject has to be one argument").hint(example).hint("put a value with spaces into quotes"));
+        return Err(CommandError::usage("the subject has to be one argument").hint(EXAMPLE).hint("put a value with spaces into quotes"));
     }
     let text = value.map_or_else(|| read_value(shell), |value| Ok(value.to_owned()))?;
     // Some editors start a file with a byte order mark.
     let value = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    check_value(value)?;
+    Ok(Erasure {
+        herd: args.herd.clone().unwrap_or_default(),
+        contract: contract.to_owned(),
+        field: field.to_owned(),
+        value: value.to_owned(),
+        with: args.with.clone(),
+        one_person: args.one_person,
+        keep_going: args.keep_going,
+        yes: args.yes,
+    })
+}
+
+fn check_value(value: &str) -> Result<(), CommandError> {
     if value.contains(['\r', '\n', '\0']) {
         return Err(CommandError::usage("the value is not one line of UTF-8").hint("erase one person at a time"));
     }
     if value.trim().is_empty() {
-        return Err(CommandError::usage("the subject has no value").hint(example));
+        return Err(CommandError::usage("the subject has no value").hint(EXAMPLE));
     }
-    Ok(Request {
-        contract: contract.to_owned(),
-        field: field.to_owned(),
-        value: value.to_owned(),
-        with: args.with.iter().cloned().collect(),
-        is_one_person: args.one_person,
-        keeps_going: args.keep_going,
-        is_preview: !args.yes,
-    })
+    Ok(())
 }
 
 /// Reads a file to its end, so that a second person in it is not passed over.
@@ -178,7 +253,7 @@ fn to_text(report: &Report) -> String {
         report.places.iter().flat_map(|place| lines(place).iter().map(|line| format!("{}: {line}", place.path))).collect()
     };
     let sections = [
-        ("Not reached", of_places(|place| &place.problems)),
+        ("Not reached", [of_places(|place| &place.problems), report.not_reached.clone()].concat()),
         ("Notes", of_places(|place| &place.notes)),
         ("Not searched", report.not_searched.clone()),
     ];

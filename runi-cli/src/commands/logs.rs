@@ -41,6 +41,14 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
             break result.and(run)?;
         }
     };
+    // A job has no log, and only whoever has started it gets its report.
+    if run.job().is_some() {
+        match cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?.output {
+            Some(output) => _ = super::job::print(&output, shell),
+            None => shell.message("The job has no report. The cluster keeps one for an hour after the end."),
+        }
+        return Ok(Exit::Ok);
+    }
     // What `runi run` would have printed.
     if let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) {
         shell.print(&to_text(&record));

@@ -32,6 +32,7 @@ mod gitops;
 mod growth;
 mod init;
 mod inspect;
+mod job;
 mod keys;
 mod lineage;
 mod login;
@@ -209,6 +210,9 @@ pub(crate) enum Command {
     Replay(replay::ReplayArgs),
     /// Remove the rows of a person from all outputs
     Erase(erase::EraseArgs),
+    /// Do an erasure or a replay in a slice
+    #[command(hide = true)]
+    Job(job::JobArgs),
     /// Print a completion script for your shell
     Completions(completions::CompletionsArgs),
 }
@@ -277,6 +281,7 @@ impl Command {
             Self::Decrypt(args) => decrypt::exec(args, global, shell),
             Self::Replay(args) => replay::exec(args, global, shell),
             Self::Erase(args) => erase::exec(args, global, shell),
+            Self::Job(args) => job::exec(args, global, shell),
             Self::Completions(args) => completions::exec(args, shell),
         }
     }

@@ -1,23 +1,29 @@
 //! `runi replay`: lets quarantined records go through their scenario again.
 
+use super::job::{self, ClusterArgs, Site};
 use super::run::print_outcome;
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, Tone};
-use crate::workspace;
 use clap::Args;
+use runi_agent::JobReport;
+use runi_api::MAX_JOB;
+use runi_api::v1::replay::Action;
+use runi_api::v1::{self as api, StartJobRequest};
 use runi_engine::replay::{Replay, Replayed, Waiting};
 use runi_engine::source::plain::{JsonRecord, json_records};
 use runi_model::ir::Pipeline;
+use runi_model::record::RunRecord;
 use serde_json::json;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export mended.jsonl && runi replay clean-orders --from mended.jsonl\n  runi replay clean-orders --unchanged"
+    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export mended.jsonl && runi replay clean-orders --from mended.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
 )]
 pub(crate) struct ReplayArgs {
     /// Scenario whose quarantine has the records
@@ -32,6 +38,8 @@ pub(crate) struct ReplayArgs {
     /// Replay all records as they are, after a contract or a step was mended
     #[arg(long)]
     pub unchanged: bool,
+    #[command(flatten)]
+    pub place: ClusterArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
@@ -40,48 +48,113 @@ pub(crate) struct ReplayArgs {
 /// How many records are listed for people.
 const SHOWN: usize = 20;
 
+/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when somebody mends them.
+const PAGE: usize = MAX_JOB / 3;
+
 pub(super) fn exec(args: &ReplayArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let is_json = args.format == DataFormat::Json;
-    let (workspace, pipelines) = match workspace::select_pipelines(global, std::slice::from_ref(&args.scenario), is_json, shell)? {
+    let (is_json, file) = (args.format == DataFormat::Json, args.export.as_ref().or(args.from.as_ref()).cloned().unwrap_or_default());
+    let path = global.directory().join(&file);
+    let (action, records) = match (&args.export, &args.from) {
+        (Some(_), _) => (Action::Export, String::new()),
+        (None, Some(_)) => (Action::Mended, std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?),
+        (None, None) => (if args.unchanged { Action::Unchanged } else { Action::List }, String::new()),
+    };
+    let request = api::Replay { scenario: args.scenario.clone(), action: action.into(), file: file.display().to_string(), records };
+    if !args.place.cluster {
+        return work(&request, &Site { global, shell, is_json, job: None }, &mut JobReport::default());
+    }
+    if action == Action::Export && path.exists() {
+        return Err(exists(&path));
+    }
+    let request = StartJobRequest { replay: Some(request), json: is_json, ..StartJobRequest::default() };
+    let output = job::start(request, &args.place, global, shell)?;
+    output.exported.iter().filter(|_| action == Action::Export).try_for_each(|lines| export(lines, &path))?;
+    Ok(job::print(&output, shell))
+}
+
+/// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it exports.
+pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport) -> Result<Exit, CommandError> {
+    let (shell, action) = (site.shell, request.action());
+    let (workspace, pipelines) = match site.select(std::slice::from_ref(&request.scenario))? {
         Ok(selected) => selected,
         Err(exit) => return Ok(exit),
     };
     let [pipeline] = pipelines.as_slice() else {
         let selected = plural(pipelines.len() as u64, "scenario");
-        return Err(CommandError::usage(format!("`{}` selects {selected}", args.scenario)).hint("name one scenario"));
+        return Err(CommandError::usage(format!("`{}` selects {selected}", request.scenario)).hint("name one scenario"));
     };
-    let replays = args.unchanged || args.from.is_some();
-    let options = super::erase::options(&workspace, &pipelines, global, replays, shell)?;
+    // Only the whole state tells which records wait, and which ones were replayed.
+    if let Some(job) = site.job.filter(|job| !job.not_reached.is_empty()) {
+        let refusal = CommandError::problems(format!("a part of the quarantine of `{}` is out of reach", pipeline.slug));
+        return Err(job.not_reached.iter().fold(refusal, |refusal, why| refusal.hint(why.clone())));
+    }
+    let options = super::erase::options(&workspace, &pipelines, matches!(action, Action::Mended | Action::Unchanged), site)?;
     let replay = Replay::open(pipeline, &options)?;
-    let refusal = replay.refusal().map(|why| refuse(pipeline, &why));
-    if !replays && args.export.is_none() {
-        list(&replay.waiting, is_json, shell)?;
-        if !replay.waiting.is_empty() {
-            let export = format!("`runi replay {} --export mended.jsonl` writes them to a file that you can edit", pipeline.slug);
-            shell.status(Tone::Note, "Next", &refusal.map_or(export, |refusal| refusal.hints.join("; ")));
+    let (slug, place) = (&pipeline.slug, site.job.map(|_| job::place(&workspace)));
+    let command = place.as_ref().map_or_else(|| format!("runi replay {slug}"), |place| format!("runi replay {slug} --cluster {place}"));
+    let refusal = replay.refusal().map(|why| refuse(pipeline, &why, place.as_deref()));
+    done.outcome = format!("found {} in the quarantine", plural(replay.waiting.len() as u64, "record"));
+    let cells = match (action, refusal) {
+        (Action::List, refusal) => {
+            list(&shown(&replay, site)?, site.is_json, shell)?;
+            shell.status(Tone::Note, "Waiting", &plural(replay.waiting.len() as u64, "record"));
+            if !replay.waiting.is_empty() {
+                let export = format!("`{command} --export mended.jsonl` writes them to a file that you can edit");
+                shell.status(Tone::Note, "Next", &refusal.map_or(export, |refusal| refusal.hints.join("; ")));
+            }
+            return Ok(Exit::Ok);
         }
-        return Ok(Exit::Ok);
-    }
-    refusal.map_or(Ok(()), Err)?;
-    if let Some(path) = &args.export {
-        export(&replay.waiting, &global.directory().join(path))?;
-        shell.status(Tone::Good, "Exported", &plural(replay.waiting.len() as u64, "record"));
-        let next = format!("mend each `record`, and run `runi replay {} --from {}`", pipeline.slug, path.display());
-        shell.status(Tone::Note, "Next", &next);
-        return Ok(Exit::Ok);
-    }
-    let cells = match &args.from {
-        Some(path) => mended(&global.directory().join(path), &replay)?,
-        None => replay.waiting.iter().map(|record| (record.id.clone(), record.record.clone())).collect(),
+        (_, Some(refusal)) => return Err(refusal),
+        (Action::Export, None) => {
+            let records = shown(&replay, site)?;
+            let lines = records.iter().map(|record| Ok(serde_json::to_string(record)? + "\n")).collect::<Result<String, CommandError>>()?;
+            match site.job {
+                Some(_) => done.exported = Some(lines),
+                None => export(&lines, &site.global.directory().join(&request.file))?,
+            }
+            shell.status(Tone::Good, "Exported", &plural(records.len() as u64, "record"));
+            shell.status(Tone::Note, "Next", &format!("mend each `record`, and run `{command} --from {}`", request.file));
+            return Ok(Exit::Ok);
+        }
+        (Action::Mended, None) => mended(request, &replay)?,
+        (Action::Unchanged, None) => replay.waiting.iter().map(|record| (record.id.clone(), record.record.clone())).collect(),
     };
     let before = cells.len() - replay.waiting.iter().filter(|record| cells.contains_key(&record.id)).count();
-    report(&replay.run(&cells)?, before, is_json, shell)
+    let replayed = replay.run(&cells)?;
+    done.runs = replayed.runs.iter().map(|outcome| outcome.record.clone()).collect();
+    let read = plural(done.runs.iter().map(|run| run.replayed.len() as u64).sum(), "record");
+    let again: u64 = done.runs.iter().map(RunRecord::rows_quarantined).sum();
+    done.outcome = match done.runs.iter().find_map(|run| run.error.as_ref()) {
+        Some(error) => format!("it has stopped with the error {}", error.code),
+        None => format!("replayed {read}, quarantined {again} again, refused {}, and skipped {before}", replayed.refused.len()),
+    };
+    report(&replayed, before, site.is_json, shell)
 }
 
-fn refuse(pipeline: &Pipeline, why: &str) -> CommandError {
-    let again = if pipeline.interval.is_some() { " --start INTERVAL --end INTERVAL --again" } else { "" };
-    CommandError::problems(format!("`{}` cannot replay records: {why}", pipeline.slug))
-        .hint(format!("mend the source or the contract, and run `runi run {}{again}`", pipeline.slug))
+/// `place` has the options that name the workspace in a cluster.
+fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
+    let (slug, again) = (&pipeline.slug, if pipeline.interval.is_some() { " --start INTERVAL --end INTERVAL --again" } else { "" });
+    let command = place.map_or_else(|| format!("runi run {slug}"), |place| format!("runi trigger {slug} {place}"));
+    CommandError::problems(format!("`{slug}` cannot replay records: {why}"))
+        .hint(format!("mend the source or the contract, and run `{command}{again}`"))
+}
+
+/// The records that wait. A cluster shows no sensitive cells, and only as many records as one replay can take.
+fn shown<'r>(replay: &'r Replay<'_>, site: &Site<'_>) -> Result<Cow<'r, [Waiting]>, CommandError> {
+    if site.job.is_none() {
+        return Ok(Cow::Borrowed(&replay.waiting));
+    }
+    let (mut shown, mut size) = (Vec::new(), 0);
+    for record in replay.waiting.iter().map(|record| replay.masked(record)) {
+        size += serde_json::to_string(&record)?.len();
+        if size > PAGE && !shown.is_empty() {
+            let left = plural((replay.waiting.len() - shown.len()) as u64, "record");
+            site.shell.status(Tone::Warn, "Left out", &format!("{left}; they follow when the first ones are replayed"));
+            break;
+        }
+        shown.push(record);
+    }
+    Ok(Cow::Owned(shown))
 }
 
 fn list(waiting: &[Waiting], is_json: bool, shell: &Shell) -> Result<(), CommandError> {
@@ -93,32 +166,31 @@ fn list(waiting: &[Waiting], is_json: bool, shell: &Shell) -> Result<(), Command
     if !rows.is_empty() {
         shell.print(&table(&["id", "file", "row", "errors"], &[false, false, true], &rows));
     }
-    shell.status(Tone::Note, "Waiting", &plural(waiting.len() as u64, "record"));
     Ok(())
 }
 
+fn exists(path: &Path) -> CommandError {
+    CommandError::usage(format!("`{}` exists already", path.display())).hint("delete it, or name another file")
+}
+
 /// An existing file may have somebody's work.
-fn export(waiting: &[Waiting], path: &Path) -> Result<(), CommandError> {
-    let lines = waiting.iter().map(|record| Ok(serde_json::to_string(record)? + "\n")).collect::<Result<String, CommandError>>()?;
+fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
     let mut options = std::fs::OpenOptions::new();
     // A herd can allow raw rows in the quarantine.
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     match options.create_new(true).write(true).open(path).and_then(|mut file| file.write_all(lines.as_bytes())) {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-            Err(CommandError::usage(format!("`{}` exists already", path.display())).hint("delete it, or name another file"))
-        }
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(exists(path)),
         written => written.map_err(CommandError::io("write", path)),
     }
 }
 
 /// The cells of the records in a file, by their IDs.
-fn mended(path: &Path, replay: &Replay<'_>) -> Result<HashMap<String, JsonRecord>, CommandError> {
-    let text = std::fs::read_to_string(path).map_err(CommandError::io("read", path))?;
+fn mended(api::Replay { file, records, .. }: &api::Replay, replay: &Replay<'_>) -> Result<HashMap<String, JsonRecord>, CommandError> {
     let object = |text: &str| json_records(text).ok()?.into_iter().next();
     let mut found = HashMap::new();
-    for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        let bad = |why: &str| CommandError::problems(format!("`{}`, line {}: {why}; nothing was replayed", path.display(), at + 1));
+    for (at, line) in records.trim_start_matches('\u{feff}').lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        let bad = |why: &str| CommandError::problems(format!("`{file}`, line {}: {why}; nothing was replayed", at + 1));
         let entries = object(line).ok_or_else(|| bad("this is not a JSON object").hint("each record needs a line of its own"))?;
         let entry = |name: &str| entries.iter().find(|(own, _)| own == name)?.1.clone();
         let (Some(id), Some(cells)) = (entry("id"), entry("record").and_then(|record| object(&record))) else {

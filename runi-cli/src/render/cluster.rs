@@ -18,15 +18,17 @@ fn age(time: Option<prost_types::Timestamp>) -> String {
     runi_model::text::age(time.and_then(|time| time.elapsed().ok()).unwrap_or(Duration::ZERO).as_secs())
 }
 
-/// The scenario of a run, and its interval if it names one.
+/// The scenario of a run, and its interval or its job.
 fn title(run: &Run) -> String {
-    format!("{} {}", run.scenario, run.interval).trim_end().to_owned()
+    format!("{} {}{}", run.scenario, run.interval, run.job().label()).trim_end().to_owned()
 }
 
 /// Why a run is in its state, unless this is obvious.
 fn reason(run: &Run) -> String {
     match run.state() {
         State::Running if !run.executors.is_empty() => run.reason.clone(),
+        // A job can succeed although rows stay.
+        State::Succeeded if run.job().is_some() => run.reason.clone(),
         State::Succeeded | State::Running => String::new(),
         _ => run.reason.lines().next().unwrap_or_default().to_owned(),
     }
@@ -66,7 +68,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
     let notes = details.annotations.iter().map(|one| vec![one.name.clone(), one.text.clone(), time(one.changed), one.changed_by.clone()]);
     let runs = runs.iter().map(|run| {
         let failed: Vec<&str> = run.checks.iter().filter(|check| !check.holds).map(|check| check.title.as_str()).collect();
-        let state = run.state().as_str_name().to_lowercase();
+        let state = format!("{} {}", run.state().as_str_name().to_lowercase(), run.job().label()).trim_end().to_owned();
         vec![run.id.clone(), time(run.time), state, run.rows_read.to_string(), run.rows_quarantined.to_string(), failed.join("; ")]
     });
     let parts: [(&[&str], Vec<Vec<String>>); 4] = [

@@ -19,6 +19,8 @@ mod gitops;
 #[cfg(target_os = "linux")]
 mod growth;
 #[cfg(target_os = "linux")]
+mod jobs;
+#[cfg(target_os = "linux")]
 mod leaders;
 mod leaving;
 #[cfg(target_os = "linux")]

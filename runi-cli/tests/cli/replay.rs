@@ -55,6 +55,7 @@ fn mended_records_arrive_once_with_their_hidden_cells() {
     let replay = ["replay", "load", "--from", "mended.jsonl"];
     space.runi(&replay).exits(1).stdout_has(&["replay"]).stderr_has(&["has the key of another record", "could not be split into cells"]);
     assert_eq!(orders(&space), ["1 a@x.org 1", "2 b,\"b@x.org 2"]);
+    space.runi(&["runs"]).exits(0).stdout_has(&["succeeded (replay)"]);
     assert_eq!(space.records().last().unwrap()["replayed"].as_array().unwrap().len(), 2);
     let left = waiting(&space);
     assert_eq!(left.len(), 4);
@@ -73,17 +74,14 @@ fn mended_records_arrive_once_with_their_hidden_cells() {
 }
 
 #[test]
-fn records_of_a_cluster_are_replayed_in_its_data_directory() {
-    let space = shop(&NEW_FILES.replace("  @sink(type=delta, path=\"out/invalid\", on=invalid, mode=append)\n", ""));
+fn only_the_cluster_replays_its_records() {
+    let space = shop(NEW_FILES);
     space.runi(&["run"]).exits(0);
     space.move_to_cluster("load");
     space.replace("contracts/order.contract", "max=100", "max=1000");
-    space.runi(&["replay", "load", "--unchanged"]).exits(1);
-    assert_eq!(orders(&space), ["1 a@x.org 1", "3  300"]);
-    space.runi(&["runs"]).exits(0).stdout_has(&["succeeded (replay)"]);
-    // An erasure finds this quarantine, too.
-    space.runi(&["erase", "Order.id=4", "--yes"]).exits(1);
-    assert_eq!(waiting(&space).len(), 2);
+    // The cluster would not know of this replay, and add the records again.
+    space.runi(&["replay", "load", "--unchanged"]).exits(1).stderr_has(&["with `--cluster`"]);
+    assert_eq!(orders(&space), ["1 a@x.org 1"]);
 }
 
 #[test]

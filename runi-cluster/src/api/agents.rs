@@ -11,6 +11,7 @@ use crate::usage::end_attempt;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use prost::Message;
+use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Order, Run, order};
 use runi_telemetry::{Cause, Work};
@@ -146,10 +147,14 @@ impl api::agents_server::Agents for AgentsService {
 
     async fn report_end(&self, request: Request<api::ReportEndRequest>) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
-        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost, lost_agent } = request.into_inner();
+        let api::ReportEndRequest { attempt, state, reason, record, usage, work, examples, is_lost, lost_agent, output } =
+            request.into_inner();
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!("a record has at most {MAX_RECORD} bytes")));
+        }
+        if output.as_ref().is_some_and(|output| output.encoded_len() > MAX_JOB) {
+            return Err(Status::invalid_argument(format!("the output of a job has at most {MAX_JOB} bytes")));
         }
         let reason: String = reason.chars().take(MAX_REASON).collect();
         let state = State::try_from(state).unwrap_or_default();
@@ -180,7 +185,7 @@ impl api::agents_server::Agents for AgentsService {
             } else {
                 change(&mut run, state, reason.clone());
             }
-            if self.0.save_work(&run, revision, work.clone()).await.map_err(status)? {
+            if self.0.save_work(&run, revision, work.clone(), output.as_ref()).await.map_err(status)? {
                 attempt.iter().for_each(|attempt| self.0.agents.forget(&name, attempt));
                 if let Err(error) = metadata::remember_examples(&self.0.barn, &run, examples).await {
                     tracing::debug!(%error, "the examples of quarantined rows are not stored");

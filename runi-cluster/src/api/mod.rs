@@ -8,6 +8,7 @@ mod cost;
 mod deployments;
 mod evidence;
 mod herds;
+mod jobs;
 mod logins;
 mod machines;
 mod overrides;

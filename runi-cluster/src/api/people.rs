@@ -47,6 +47,8 @@ calls! {
     remove_annotation: RemoveAnnotationRequest -> api::Annotation = forget_annotation;
     get_page: GetPageRequest -> api::Page = page;
     start_runs: StartRunsRequest -> api::StartRunsResponse = trigger;
+    start_job: StartJobRequest -> Run = begin_job;
+    get_job: GetRunRequest -> api::JobStatus = job;
     list_schedules: ListSchedulesRequest -> api::ListSchedulesResponse = schedules;
     pause_schedules: PauseSchedulesRequest -> api::PauseSchedulesResponse = pause;
     list_runs: ListRunsRequest -> api::ListRunsResponse = runs;

@@ -71,6 +71,11 @@ impl Repeatable {
         let key = format!("{}{}", records::REQUESTS, blake3::hash(format!("{}\n{scope}\n{key:?}", caller.name).as_bytes()).to_hex());
         Some(Self { key, content: blake3::hash(&request.get_ref().encode_to_vec()).to_hex().to_string() })
     }
+
+    /// The same with another hash.
+    pub(super) fn with_content(self, content: String) -> Self {
+        Self { content, ..self }
+    }
 }
 
 impl ClusterService {
@@ -106,7 +111,11 @@ impl ClusterService {
     /// Stores new runs with the other changes of a transaction. `false` if its conditions do not hold.
     pub(super) async fn start(&self, mut transaction: Transaction, runs: &[Run], request: Option<&Repeatable>) -> Result<bool, Status> {
         for run in runs {
-            transaction = put_run(transaction, run).put(latest_key(run), run.id.clone());
+            transaction = put_run(transaction, run);
+            // A job says nothing about the state of a scenario.
+            if !run.job().is_some() {
+                transaction = transaction.put(latest_key(run), run.id.clone());
+            }
         }
         if let Some(Repeatable { key, content }) = request {
             let runs = runs.iter().map(|run| run.id.clone()).collect();
@@ -284,11 +293,16 @@ impl ClusterService {
             if has_ended(&run) || !run.cancelled_by.is_empty() {
                 return Ok(Response::new(run));
             }
-            self.0.require(&caller, Permission::CancelRuns, &run.herd).await?;
+            // Whoever may only run scenarios must not stop an erasure.
+            let of_job = super::jobs::permission(run.job()).filter(|_| !run.job().is_preview() || run.started_by == caller.name);
+            self.0.require(&caller, of_job.unwrap_or(Permission::CancelRuns), &run.herd).await?;
             cancel(&mut run, &caller.name);
             let transaction = put_run(Transaction::default().require(records::run_key(&run.id), revision), &run);
             let action = format!("cancelled the run {id} of `{}`", run.scenario);
-            let transaction = record_for(only(&run.herd), transaction, &caller.name, action).map_err(status)?;
+            let mut transaction = record_for(only(&run.herd), transaction, &caller.name, action).map_err(status)?;
+            if has_ended(&run) && run.job().is_some() {
+                transaction = self.0.end_job(transaction, &run, None).map_err(status)?;
+            }
             if self.0.commit_run(transaction, &run, Work::default()).await.map_err(status)? {
                 if run.state() == State::Running {
                     let attempt = api::Attempt { run: run.id.clone(), number: run.attempt };

@@ -126,7 +126,7 @@ fn prepare(barn: &Barn, deployments: &mut Deployments, now: i64) -> Result<Vec<P
         }
     }
     let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
-    for (run, revision) in queue {
+    for (run, revision) in queue.into_iter().filter(|(run, _)| !run.job().is_some()) {
         active.entry(deployment_key(&run.workspace, &run.environment)).or_default().push((run, revision));
     }
     let mut prepared = vec![Prepared { transaction: rest, stopped: Vec::new() }];

@@ -50,6 +50,8 @@ pub struct Request {
     /// Whether to remove the rows that tell the person's keys, although a place that needs these was not reached.
     pub keeps_going: bool,
     pub is_preview: bool,
+    /// Scenarios whose outputs are out of reach. They still have to learn which of their inputs have only lost rows.
+    pub other_readers: Vec<Pipeline>,
 }
 
 /// Why an erasure has changed nothing, or has stopped.
@@ -81,6 +83,7 @@ impl From<EngineError> for EraseError {
 /// A place that cannot be reached is not an error, but part of the report.
 pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) -> Result<Report, EraseError> {
     let started_at = crate::record::rfc3339(chrono::Utc::now());
+    let not_reached = if request.is_preview { Vec::new() } else { sweep_cluster_states(pipelines, options)? };
     let datasets = Datasets::of(pipelines);
     let (contract, field) = subject(&datasets.contracts(), request)?;
     let text = canonical_text(&field.ty, &request.value).ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
@@ -125,9 +128,27 @@ pub fn erase(pipelines: &[Pipeline], request: &Request, options: &RunOptions) ->
         environment: pipelines.first().map(|pipeline| pipeline.environment.clone()).unwrap_or_default(),
         is_preview: request.is_preview,
         keys: keys.map(|(_, identifier)| identifier.name.clone()).collect(),
+        not_reached,
         not_searched: not_searched(pipelines, &places),
         places: places.into_iter().map(|place| place.report).collect(),
     })
+}
+
+/// Removes the temporary files of the runs of a cluster that were killed, and says which ones stay.
+fn sweep_cluster_states(pipelines: &[Pipeline], options: &RunOptions) -> Result<Vec<String>, EngineError> {
+    let mut problems = Vec::new();
+    for pipeline in pipelines {
+        let (slug, state) = (&pipeline.slug, pipeline.cluster_state(&options.project));
+        // Only the next run of the scenario completes the publish. It would bring the person back.
+        if crate::sink::is_publishing(&options.root, &state)? {
+            let why = format!("a run of `{slug}` has not published all of its outputs; run `runi trigger {slug} --wait`, and erase again");
+            return Err(EngineError::engine("cannot erase")(why));
+        }
+        if crate::sink::sweep_below(&options.root, &state)?.1 > 0 {
+            problems.push(format!("a run of `{slug}` still has temporary files; run `runi trigger {slug} --wait`, and erase again"));
+        }
+    }
+    Ok(problems)
 }
 
 /// The field that names the person. A reference stands for its target.
@@ -166,7 +187,7 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
         Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
         Some(
-            "outputs that no scenario writes any more or that an override has named, and free text that only mentions the person"
+            "outputs that no scenario writes any more or that an earlier override has named, and free text that only mentions the person"
                 .to_owned(),
         ),
         is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`, or of another spelling".to_owned()),
@@ -320,8 +341,9 @@ impl Erasure<'_> {
         if self.request.is_preview {
             return Ok(());
         }
-        let readers = self.readers(place);
-        let check = || readers.iter().try_for_each(|reader| reader.check_has_read(self.options));
+        let own = readers(self.pipelines, place);
+        let readers = [own.clone(), readers(&self.request.other_readers, place)].concat();
+        let check = || own.iter().try_for_each(|reader| reader.check_has_read(self.options));
         let environment = self.pipelines.first().map_or("", |pipeline| &pipeline.environment);
         let tracked = if place.report.found.rows > 0 { readers.as_slice() } else { &[] };
         let (found, _) =
@@ -330,23 +352,23 @@ impl Erasure<'_> {
         Ok(())
     }
 
-    fn readers(&self, place: &Place<'_>) -> Vec<Reader> {
-        let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
-        let mut readers = Vec::new();
-        for pipeline in self.pipelines.iter().filter(|pipeline| pipeline.interval.is_none()) {
-            for node in &pipeline.nodes {
-                if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
-                {
-                    readers.push(Reader { pipeline: pipeline.clone(), source: node.id });
-                }
-            }
-        }
-        readers
-    }
-
     /// The name of a partition can have the value.
     fn without_value(&self, message: &str) -> String {
         let message = SourcePrivacy::default().shown_path("", message);
         if self.request.value.len() > 3 { message.replace(&self.request.value, HIDDEN) } else { message.into_owned() }
     }
+}
+
+fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<Reader> {
+    let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
+    let mut readers = Vec::new();
+    for pipeline in pipelines.iter().filter(|pipeline| pipeline.interval.is_none()) {
+        for node in &pipeline.nodes {
+            if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
+            {
+                readers.push(Reader { pipeline: pipeline.clone(), source: node.id });
+            }
+        }
+    }
+    readers
 }

@@ -22,6 +22,9 @@ pub struct Report {
     /// The keys by which further rows were searched, as `Contract.field`.
     pub keys: Vec<String>,
     pub places: Vec<PlaceReport>,
+    /// The problems that belong to no single place.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_reached: Vec<String>,
     /// Where else the person may be, as phrases.
     pub not_searched: Vec<String>,
 }
@@ -92,7 +95,7 @@ impl Report {
     /// Whether every place was reached.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.places.iter().all(|place| place.problems.is_empty())
+        self.not_reached.is_empty() && self.places.iter().all(|place| place.problems.is_empty())
     }
 
     /// Adds the report to `.runi/erasures.jsonl`.

@@ -20,7 +20,6 @@ pub(crate) use privacy::HIDDEN;
 pub use privacy::SourcePrivacy;
 
 use crate::error::EngineError;
-use crate::record::cluster_state;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_model::ir::{Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode};
@@ -44,7 +43,7 @@ pub(crate) fn default_location(slug: &str, run_id: &str) -> Location {
 
 /// The patterns for the files of all runs at [`default_location`]: those of the workspace, and those of a cluster.
 pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [Location; 2] {
-    ["", &cluster_state(project, pipeline)].map(|state| below(state, &pipeline.slug, "*"))
+    ["", &format!("{}/", pipeline.cluster_state(project))].map(|state| below(state, &pipeline.slug, "*"))
 }
 
 fn below(state: &str, slug: &str, run_id: &str) -> Location {

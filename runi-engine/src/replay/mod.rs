@@ -15,8 +15,8 @@ mod waiting;
 pub use waiting::Waiting;
 
 use crate::error::EngineError;
-use crate::quarantine::HIDDEN;
-use crate::record::{RunLog, cluster_state};
+use crate::quarantine::{HIDDEN, SourcePrivacy};
+use crate::record::RunLog;
 use crate::run::{RunOptions, RunOutcome, run};
 use crate::source::plain::JsonRecord;
 use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
@@ -34,6 +34,7 @@ pub struct Replay<'a> {
     pipeline: &'a Pipeline,
     options: &'a RunOptions,
     log: Vec<RunRecord>,
+    privacy: SourcePrivacy,
     pub waiting: Vec<Waiting>,
     _lock: File,
 }
@@ -67,9 +68,8 @@ impl<'a> Replay<'a> {
         if let Some(unfinished) = crate::sink::recover(&options.root, &options.connectors)?.unfinished.pop() {
             return Err(EngineError::Unfinished(unfinished));
         }
-        let mut log = RunLog::below(&options.root, &cluster_state(&options.project, pipeline)).records()?;
-        log.extend(RunLog::at(&options.root).records()?);
-        Ok(Self { pipeline, options, waiting: waiting::waiting(pipeline, &log, options)?, log, _lock: lock })
+        let (log, privacy) = (RunLog::at(&options.root).records()?, SourcePrivacy::new(pipeline));
+        Ok(Self { pipeline, options, waiting: waiting::waiting(pipeline, &log, options)?, log, privacy, _lock: lock })
     }
 
     /// Why a replay would be wrong for the scenario, as a sentence.
@@ -80,6 +80,32 @@ impl<'a> Replay<'a> {
             sources(self.pipeline).filter(|(name, ..)| waits(name)).map(|(_, id, source)| rules::source_refusal(self.pipeline, id, source));
         // The records of a source that can be replayed need not wait for those of another one.
         refusals.try_fold(None, |first: Option<String>, refusal| refusal.map(|why| first.or(Some(why)))).flatten()
+    }
+
+    /// A record without the sensitive cells that a herd with `raw_quarantine` keeps.
+    #[must_use]
+    pub fn masked(&self, record: &Waiting) -> Waiting {
+        let is_sensitive = |name: &String| {
+            let in_a_step = self.pipeline.raw_quarantine && self.pipeline.nodes.iter().any(|node| node.sensitive.contains(name));
+            in_a_step || self.privacy.hides(&record.source, name)
+        };
+        let mut masked = record.clone();
+        for (at, (name, text)) in masked.record.iter_mut().enumerate() {
+            if is_sensitive(name)
+                && text.replace(HIDDEN.to_owned()).as_deref() != Some(HIDDEN)
+                && self.privacy.hides_name(&record.source, name)
+            {
+                *name = format!("{HIDDEN} {}", at + 1);
+            }
+        }
+        masked
+    }
+
+    /// Gives the cells that are still as [`Self::masked`] has shown them their values back.
+    fn unmasked(&self, record: &Waiting, cells: &JsonRecord) -> JsonRecord {
+        let shown = self.masked(record).record;
+        let stored = |cell| shown.iter().zip(&record.record).find(|(shown, _)| *shown == cell).map_or(cell, |(_, stored)| stored).clone();
+        cells.iter().map(stored).collect()
     }
 
     /// Whether an earlier replay has read a record.
@@ -101,9 +127,9 @@ impl<'a> Replay<'a> {
         let mut done = Replayed::default();
         let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<Attempt<'_>>> = BTreeMap::new();
         for record in &self.waiting {
-            let Some(cells) = cells.get(&record.id) else { continue };
-            match self.check(record, cells, &own) {
-                Ok(group) => groups.entry(group).or_default().push((record, with_path(cells.clone(), &record.file))),
+            let Some(cells) = cells.get(&record.id).map(|cells| self.unmasked(record, cells)) else { continue };
+            match self.check(record, &cells, &own) {
+                Ok(group) => groups.entry(group).or_default().push((record, with_path(cells, &record.file))),
                 Err(why) => done.refused.push(Refused { id: record.id.clone(), why }),
             }
         }
@@ -136,7 +162,8 @@ impl<'a> Replay<'a> {
     /// The source and the interval of a record, or why it cannot be replayed with these cells.
     fn check<'r>(&self, record: &Waiting, cells: &JsonRecord, log: &[&'r RunRecord]) -> Result<(NodeId, Option<&'r String>), String> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
-        let run = run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs")?;
+        let run =
+            run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs, or with `--cluster`")?;
         let source = sources(self.pipeline).find(|(name, ..)| *name == record.source);
         let (_, id, source) =
             source.ok_or_else(|| format!("comes from the source `{}`, which the scenario does not have any more", record.source))?;

@@ -97,7 +97,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
     let declared = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid);
     let declared = declared.map(|sink| options.connectors.written(&sink.location.of_all_intervals()));
     let mut found = Vec::new();
-    for place in declared.chain(quarantine::default_locations(&options.project, pipeline)) {
+    for place in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
         let contract = contract_of("quarantine", &*quarantine::schema_for(&place.format)?);
         let paths = match is_glob(&place.path) && !place.format.is_table() {
             true => find_files(&SourceSpec::of(&contract.name, &place, None, &options.root))?,

@@ -8,20 +8,20 @@ use super::identity::place;
 use super::needed_rows::needed_rows;
 use super::position::Start;
 use crate::error::EngineError;
-use crate::record::cluster_state;
 use crate::source::{InputFile, ReadBefore, ReadOptions, SourceSpec, drain};
 use crate::sql::{Evaluation, RunClock};
 use runi_model::ir::{Format, Node, NodeId, NodeKind, Pipeline, SourceNode};
 use runi_model::record::FileRecord;
+use runi_state::REWRITES;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// In `.runi`.
-const FILE: &str = "rewrites.json";
-const LOCK: &str = "rewrites.lock";
+/// In [`REWRITES`].
+const FILE: &str = "digests.json";
+const LOCK: &str = "lock";
 
 /// A source that reads an output.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ pub(crate) struct Rewrites {
 impl Rewrites {
     /// Waits while an output is changed.
     pub(crate) fn load(root: &Path) -> Result<Self, EngineError> {
-        if !runi_state::readable_path(root, LOCK)?.exists() {
+        if !runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?.exists() {
             return Ok(Self::default());
         }
         let _lock = lock(root, "")?;
@@ -96,8 +96,8 @@ impl Rewrites {
                 |(path, now): (String, String)| before.get(&path).filter(|before| **before != now).map(|before| (now, before.clone()));
             let changes: Vec<_> = reader.digests(options)?.into_iter().filter_map(change).collect();
             // In a cluster, the scenario sees only its own state.
-            let state = cluster_state(&options.project, &reader.pipeline);
-            if runi_state::readable_path(&options.root, state.trim_end_matches('/'))?.is_dir() {
+            let state = reader.pipeline.cluster_state(&options.project);
+            if runi_state::readable_path(&options.root, &state)?.is_dir() {
                 let _lock = lock(&options.root, &state)?;
                 let mut own = Self::read(&options.root, &state)?;
                 own.earlier.extend(changes.clone());
@@ -109,7 +109,7 @@ impl Rewrites {
     }
 
     fn read(root: &Path, state: &str) -> Result<Self, EngineError> {
-        let path = runi_state::readable_path(root, &format!("{state}{FILE}"))?;
+        let path = runi_state::readable_path(root, &format!("{state}/{REWRITES}/{FILE}"))?;
         match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             read => read.map_err(EngineError::io("read", &path)),
@@ -117,7 +117,7 @@ impl Rewrites {
     }
 
     fn write(&self, root: &Path, state: &str) -> Result<(), EngineError> {
-        let path = runi_state::writable_path(root, &format!("{state}{FILE}"))?;
+        let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{FILE}"))?;
         let bytes = serde_json::to_vec(self).map_err(std::io::Error::from);
         bytes.and_then(|bytes| runi_state::write_file(&path, &bytes)).map_err(EngineError::io("write", &path))
     }
@@ -125,7 +125,7 @@ impl Rewrites {
 
 /// `state` is a directory in `.runi`, or empty.
 fn lock(root: &Path, state: &str) -> Result<File, EngineError> {
-    let path = runi_state::writable_path(root, &format!("{state}{LOCK}"))?;
+    let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{LOCK}"))?;
     let file = OpenOptions::new().create(true).append(true).open(&path);
     file.and_then(|file| file.lock().map(|()| file)).map_err(EngineError::io("lock", &path))
 }

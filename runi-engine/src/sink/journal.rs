@@ -148,7 +148,7 @@ pub(super) fn recover_abandoned(root: &Path, home: &Path, target: &Path) -> Resu
 fn recover_all(root: &Path, connectors: &Connectors, patience: Duration) -> Result<Recovered, EngineError> {
     let mut recovered = Recovered::default();
     let start = Instant::now();
-    for path in journals(root)? {
+    for path in journals(root, "")? {
         let Some(mut file) = open_journal(&path)? else { continue };
         loop {
             match file.try_lock() {
@@ -167,13 +167,13 @@ fn recover_all(root: &Path, connectors: &Connectors, patience: Duration) -> Resu
     Ok(recovered)
 }
 
-/// Whether a run is publishing, or was killed while it published.
-pub(super) fn exists(root: &Path) -> Result<bool, EngineError> {
-    Ok(!journals(root)?.is_empty())
+/// Whether a run is publishing, or was killed while it published. `directory` has its state, and is in `.runi` or empty.
+pub(crate) fn is_publishing(root: &Path, directory: &str) -> Result<bool, EngineError> {
+    Ok(!journals(root, directory)?.is_empty())
 }
 
-fn journals(root: &Path) -> Result<Vec<PathBuf>, EngineError> {
-    let directory = state::readable_path(root, "publish")?;
+fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, EngineError> {
+    let directory = state::readable_path(root, &format!("{directory}/publish"))?;
     match std::fs::read_dir(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(EngineError::io("read", directory)(error)),

@@ -60,12 +60,14 @@ pub(crate) use batch::{Decision, LastBatch, TableState};
 pub use claim::Claims;
 pub(crate) use delta::stored_position;
 pub use delta::{ExistingTable, TableChange, TableVersion, Task};
+pub(crate) use journal::is_publishing;
 pub use journal::{PublishJournal, Recovered, Unfinished, recover};
 pub(crate) use local::{publish as publish_local, publish_table};
 pub(crate) use partitioned::{PartitionStore, add_partition_files, directory_digest, ending_of_all, overtaken};
 pub(crate) use path::{create_empty, output_file};
 pub use publish::{Ending, Outcome, Published, Running, Staged, StagedOutput, publish};
 pub(crate) use temp::TempDirectory;
+pub(crate) use temp::sweep_below;
 pub(crate) use versions::versions_query;
 pub use writer::FormatWriter;
 

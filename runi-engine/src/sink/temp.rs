@@ -186,13 +186,18 @@ pub(super) fn remove_if_empty(temporary: &Path) -> io::Result<()> {
 
 /// Removes the temporary files of killed runs. Returns the number of removed files. A file that cannot be removed stays in its list.
 pub(super) fn sweep(root: &Path) -> Result<usize, EngineError> {
-    let directory = state::readable_path(root, "tmp")?;
+    sweep_below(root, "").map(|(removed, _)| removed)
+}
+
+/// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many lists stay.
+pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), EngineError> {
+    let directory = state::readable_path(root, &format!("{below}/tmp"))?;
     let entries = match std::fs::read_dir(&directory) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),
         Err(error) => return Err(EngineError::io("read", directory)(error)),
     };
-    let mut removed = 0;
+    let (mut removed, mut left) = (0, 0);
     for entry in entries {
         let path = entry.map_err(EngineError::io("read", &directory))?.path();
         // Skip the directory for large data, because its content is in lists too.
@@ -205,30 +210,36 @@ pub(super) fn sweep(root: &Path) -> Result<usize, EngineError> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(EngineError::io("read", path)(error)),
         };
+        left += 1;
         match list.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => continue,
             Err(TryLockError::Error(error)) => return Err(EngineError::io("lock", path)(error)),
         }
         // The run may have decided to publish these files shortly before it was killed. Check this only after the lock is free.
-        if super::journal::exists(root)? {
+        if super::journal::is_publishing(root, below)? {
             continue;
         }
         let mut names = Vec::new();
         list.read_to_end(&mut names).map_err(EngineError::io("read", &path))?;
         let root = root.canonicalize().map_err(EngineError::io("read", root))?;
-        match remove_listed(&root, &names).and_then(|count| remove(&path).map(|_| count)) {
-            Ok(count) => removed += count,
+        match remove_listed(&root, below, &names).and_then(|count| remove(&path).map(|_| count)) {
+            Ok(count) => (removed, left) = (removed + count, left - 1),
             Err(error) => tracing::warn!(%error, "cannot remove a temporary file; the next run tries again"),
         }
     }
-    Ok(removed)
+    Ok((removed, left))
 }
 
-fn remove_listed(root: &Path, names: &[u8]) -> Result<usize, EngineError> {
+fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, EngineError> {
     let mut removed = 0;
     // The list may be truncated, or may not be a list at all. So only remove files with the path of a temporary file.
-    let paths = names.split(|byte| *byte == b'\0').filter_map(name_of).map(|name| root.join(name));
+    let paths =
+        names.split(|byte| *byte == b'\0').filter_map(name_of).map(Path::new).map(|name| match name.strip_prefix(runi_state::DIRECTORY) {
+            // The run has seen its state as `.runi`.
+            Ok(rest) => root.join(runi_state::DIRECTORY).join(below).join(rest),
+            Err(_) => root.join(name),
+        });
     for path in paths.filter(|path| is_temporary(path)) {
         removed += match std::fs::symlink_metadata(&path) {
             Ok(found) if found.is_dir() => std::fs::remove_dir_all(&path).map(|()| 1).map_err(EngineError::io("remove", &path))?,

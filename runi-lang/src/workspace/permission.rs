@@ -35,7 +35,7 @@ pub enum Permission {
     WriteSecrets,
     #[serde(rename = "write:annotations")]
     WriteAnnotations,
-    /// Examples of quarantined rows, without their sensitive cells.
+    /// Quarantined rows, without their sensitive cells.
     #[serde(rename = "read:rows")]
     ReadRows,
     /// Also overrides.
@@ -44,6 +44,11 @@ pub enum Permission {
     /// Also to resume them.
     #[serde(rename = "pause:schedules")]
     PauseSchedules,
+    /// Also to ask where a person has rows.
+    #[serde(rename = "erase:rows")]
+    EraseRows,
+    #[serde(rename = "replay:rows")]
+    ReplayRows,
 }
 
 /// The words that stand for several permissions. Each permission is in one of them.
@@ -59,6 +64,8 @@ const GROUPS: [(&str, &[Permission]); 4] = [
             Permission::ReadAudit,
             Permission::WriteAnnotations,
             Permission::ReadRows,
+            Permission::ReplayRows,
+            Permission::EraseRows,
         ],
     ),
     ("secrets", &[Permission::WriteSecrets]),
@@ -103,6 +110,8 @@ impl Permission {
             Self::ApplyScenarios,
             Self::ApplyHerd,
             Self::ApprovePlans,
+            Self::EraseRows,
+            Self::ReplayRows,
         ];
         given.contains(&self) || (self == Self::ReadRuns && with_runs.iter().any(|other| given.contains(other)))
     }
@@ -136,6 +145,8 @@ impl Permission {
             Self::WriteSecrets => ("write:secrets", "change secrets"),
             Self::WriteAnnotations => ("write:annotations", "annotate datasets"),
             Self::ReadRows => ("read:rows", "see quarantined rows"),
+            Self::EraseRows => ("erase:rows", "erase a person"),
+            Self::ReplayRows => ("replay:rows", "replay quarantined rows"),
         }
     }
 }

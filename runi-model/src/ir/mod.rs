@@ -16,7 +16,7 @@ pub use location::{
     is_bucket, is_default_argument, path_in_place, scheme,
 };
 pub use partitions::is_partition_file;
-pub use resources::{Priority, Resources};
+pub use resources::{DEFAULT_MEMORY, Priority, Resources};
 pub use sink::{METADATA, Route, SinkColumn, SinkNode};
 pub use table_name::TableName;
 pub use write_mode::{VALID_FROM, VALID_TO, WriteMode};
@@ -188,6 +188,18 @@ impl Pipeline {
             NodeKind::Source(source) => Some((source.location.path.as_str(), source.location.format.record_format())),
             NodeKind::Rows(_) | NodeKind::Query(_) => None,
         })
+    }
+
+    /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the workspace.
+    #[must_use]
+    pub fn herd_in(&self, workspace: &str) -> String {
+        self.herd.clone().unwrap_or_else(|| crate::name::slug(workspace))
+    }
+
+    /// The directory that an agent shows to its runs as their `.runi`. It starts in the `.runi` of the data directory.
+    #[must_use]
+    pub fn cluster_state(&self, workspace: &str) -> String {
+        format!("cluster/{}/{}/{}", crate::name::slug(workspace), crate::name::slug(&self.environment), self.slug)
     }
 
     /// Paths that the sinks write. A directory with partitions is followed by the glob of its files.

@@ -39,7 +39,7 @@ impl Priority {
 
 /// The limits of a slice that does not name any.
 const DEFAULT_CPU_MILLI: u64 = 1_000;
-const DEFAULT_MEMORY: u64 = 1 << 30;
+pub const DEFAULT_MEMORY: u64 = 1 << 30;
 /// What steps have to leave for such a slice, so that it can start at all.
 const LEAST_CPU_MILLI: u64 = 10;
 const LEAST_MEMORY: u64 = 64 << 20;

@@ -72,8 +72,14 @@ const HIPAA: &[Control] = &[
 ];
 
 const GDPR: &[Control] = &[
-    control("Art. 5(1)(d)", "Personal data is accurate", &["quality"], OTHER_ERRORS),
+    control("Art. 5(1)(d)", "Personal data is accurate", &["quality", "replays"], OTHER_ERRORS),
     control("Art. 5(2)", "The controller can account for the processing", &["rules", "approvals", "releases", "audit"], "its legal basis"),
+    control(
+        "Art. 17",
+        "People are erased on request",
+        &["erasures"],
+        "the requests themselves, and copies in sources, backups and other systems",
+    ),
     control("Art. 25", "Data is protected by design", &["personal-data", "tests"], "whether the purpose needs each field"),
     control("Art. 30", "Processing activities are recorded", &["personal-data"], "processing outside of this cluster"),
     control("Art. 32", "Processing is secure", &["accounts", "roles", "refusals", "personal-data"], OTHER_ACCESS),

@@ -1,0 +1,86 @@
+//! Erasures and replays: how the slice gets the request, and what it reports. In all other ways, they are runs.
+
+use crate::end::End;
+use crate::places::{DataDirectory, Places};
+use prost::Message;
+use runi_api::MAX_JOB;
+use runi_api::v1::run::State;
+use runi_api::v1::{JobOutput, Run, Start, UsedDirectory};
+use runi_model::ir::Pipeline;
+use runi_model::record::RunRecord;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::path::Path;
+
+/// In the `.runi` of a data directory. It has an empty file for each id, so a directory into which others were moved has their ids, too.
+const IDS: &str = "directories";
+
+/// The slice gets the request among its secrets, under this reference. So no file and no argument has it.
+pub const JOB_REQUEST: &str = "job";
+
+/// What `runi job` prints.
+#[derive(Default, Serialize, Deserialize)]
+pub struct JobReport {
+    /// What the command would have printed without a cluster.
+    pub stdout: String,
+    pub stderr: String,
+    pub exit_code: u8,
+    /// The text of the file that it would have written.
+    pub exported: Option<String>,
+    /// What it has done, for the audit log. It has no values.
+    pub outcome: String,
+    /// The runs of a replay.
+    pub runs: Vec<RunRecord>,
+}
+
+/// The command of the slice, without the arguments that all runs have.
+pub(crate) fn command(run: &Run) -> Vec<&str> {
+    vec!["job", "--id", &run.id, "--herd", &run.herd]
+}
+
+/// The ids of the directories at which relative paths start, by herd. Nothing can run in a directory that cannot get one.
+pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, String> {
+    let id = |root: &Path| {
+        let ids = runi_state::create_directory(root, IDS).ok()?;
+        std::fs::read_dir(&ids).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).min().or_else(|| {
+            let id = uuid::Uuid::now_v7().to_string();
+            std::fs::write(ids.join(&id), "").ok().map(|()| id)
+        })
+    };
+    // The first directory of a herd counts.
+    let known = directories.iter().rev().filter_map(|one| Some((one.herd.as_deref().unwrap_or("*").to_owned(), id(&one.path)?)));
+    known.collect()
+}
+
+/// The arguments that tell a job what is out of its reach.
+pub(crate) fn out_of_reach(start: &Start, pipelines: &[Pipeline], places: &Places) -> Vec<String> {
+    let unseen = |UsedDirectory { scenario, id, agent }: &UsedDirectory| {
+        let file = places.root.join(runi_state::DIRECTORY).join(IDS).join(id);
+        (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
+            format!(
+                "`{scenario}` has run on `{agent}` in a data directory that this agent does not see; move all of it into one that the agents \
+                 share, or, if it is deleted, say so there with `touch '{}'`",
+                file.display()
+            )
+        })
+    };
+    let problems = start.directories.iter().filter_map(unseen).chain(start.doubts.iter().cloned());
+    let untold = places.untold.iter().map(|reader| format!("--untold={reader}"));
+    problems.map(|problem| format!("--not-reached={problem}")).chain(untold).collect()
+}
+
+impl End {
+    /// Adds what a job has printed. A slice that was killed has printed nothing.
+    pub(crate) fn of_job(mut self, output: &str) -> Self {
+        let Ok(JobReport { stdout, stderr, exit_code, exported, outcome, .. }) = serde_json::from_str(output) else { return self };
+        let mut output = JobOutput { stdout, stderr, exit_code: exit_code.into(), exported };
+        if output.encoded_len() > MAX_JOB {
+            let stderr = format!("warning: the report has more than {} MiB, so the cluster cannot pass it on; {outcome}", MAX_JOB >> 20);
+            output = JobOutput { stderr, exit_code: exit_code.into(), ..JobOutput::default() };
+        }
+        if self.state != State::Cancelled && !outcome.is_empty() {
+            self.reason = outcome;
+        }
+        Self { output: Some(output), ..self }
+    }
+}

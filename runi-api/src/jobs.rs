@@ -1,0 +1,52 @@
+//! What members, agents and commands have to know about erasures and replays.
+
+use crate::v1::replay::Action;
+use crate::v1::{Job, StartJobRequest};
+
+/// The greatest size of the request of a job, and of its output, in bytes.
+pub const MAX_JOB: usize = 3 << 20;
+
+impl StartJobRequest {
+    /// [`Job::NoJob`] unless it asks for exactly one.
+    #[must_use]
+    pub fn job(&self) -> Job {
+        match (&self.erasure, &self.replay) {
+            (Some(erasure), None) if erasure.yes => Job::Erasure,
+            (Some(_), None) => Job::ErasurePreview,
+            (None, Some(replay)) if matches!(replay.action(), Action::Mended | Action::Unchanged) => Job::Replay,
+            (None, Some(_)) => Job::ReplayPreview,
+            _ => Job::NoJob,
+        }
+    }
+}
+
+impl Job {
+    /// Whether the run does something else than running its scenario.
+    #[must_use]
+    pub fn is_some(self) -> bool {
+        self != Self::NoJob
+    }
+
+    /// Whether it changes nothing.
+    #[must_use]
+    pub fn is_preview(self) -> bool {
+        matches!(self, Self::ErasurePreview | Self::ReplayPreview)
+    }
+
+    /// Whether it is about all scenarios of a herd.
+    #[must_use]
+    pub fn is_for_herd(self) -> bool {
+        matches!(self, Self::Erasure | Self::ErasurePreview)
+    }
+
+    /// What follows the scenario in lists of runs.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::NoJob | Self::Erasure => "",
+            Self::ErasurePreview => "(preview)",
+            Self::Replay => "(replay)",
+            Self::ReplayPreview => "(list of the quarantine)",
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Erasures and replays in a cluster. [`start`] asks for one, and waits. An agent then starts `runi job` in a slice, which does the same as
+//! `runi erase` or `runi replay`, and passes on what they print.
+
+use super::trigger::target;
+use super::{erase, replay};
+use crate::artifact;
+use crate::cli::Global;
+use crate::cluster::{Cluster, once};
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::print_state;
+use crate::shell::{Shell, Tone};
+use crate::slice::JOB;
+use crate::workspace;
+use clap::Args;
+use prost::Message;
+use runi_agent::JobReport;
+use runi_api::v1::run::State;
+use runi_api::v1::{GetRunRequest, JobOutput, JobStatus, StartJobRequest};
+use runi_lang::workspace::{FileTree, Workspace};
+use runi_model::ir::Pipeline;
+use runi_model::name::slug;
+use runi_sbom::{ArtifactTree, Reference};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What `runi erase` and `runi replay` have in common.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterArgs {
+    /// Do it in the cluster, with the version, the secrets and the data that its runs have
+    #[arg(long)]
+    pub cluster: bool,
+    /// Workspace in the cluster (default: that of the current directory)
+    #[arg(long, value_name = "NAME", requires = "cluster")]
+    pub workspace: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct JobArgs {
+    /// Of the run
+    #[arg(long)]
+    pub id: String,
+    #[arg(long)]
+    pub herd: String,
+    #[arg(long)]
+    pub artifact: Reference,
+    #[arg(long)]
+    pub policy: PathBuf,
+    /// In bytes
+    #[arg(long)]
+    pub memory: usize,
+    /// What is out of its reach, as a sentence
+    #[arg(long)]
+    pub not_reached: Vec<String>,
+    /// A reader in another herd whose state it does not see
+    #[arg(long)]
+    pub untold: Vec<String>,
+}
+
+/// Where an erasure or a replay does its work.
+pub(super) struct Site<'a> {
+    pub global: &'a Global,
+    pub shell: &'a Shell,
+    pub is_json: bool,
+    /// `None` outside of a cluster.
+    pub job: Option<&'a JobArgs>,
+}
+
+impl Site<'_> {
+    /// As [`workspace::select_pipelines`].
+    pub(super) fn select(&self, selectors: &[String]) -> Result<Result<(Workspace, Vec<Pipeline>), Exit>, CommandError> {
+        workspace::select_pipelines(self.global, selectors, self.is_json, self.shell)
+    }
+}
+
+/// Lets the cluster do a job, and returns what it has printed.
+pub(super) fn start(request: StartJobRequest, args: &ClusterArgs, global: &Global, shell: &Shell) -> Result<JobOutput, CommandError> {
+    if !global.variables.is_empty() {
+        return Err(
+            CommandError::usage("`--var` does not apply to a cluster").hint("`runi config set` gives a variable another value there")
+        );
+    }
+    let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    let cluster = Cluster::connect()?;
+    let request = once(StartJobRequest { workspace, environment, quiet: global.quiet, ..request });
+    let id = cluster.call(async |client| client.start_job(request()).await)?.id;
+    shell.status(
+        Tone::Note,
+        "Started",
+        &format!("the run {id}; it goes on without this command, `runi logs` shows its report, and `runi cancel` stops it"),
+    );
+    let mut told = String::new();
+    loop {
+        std::thread::sleep(Duration::from_millis(100));
+        let JobStatus { run, output } = cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?;
+        let run = run.unwrap_or_default();
+        if run.state() == State::Waiting && run.reason != told {
+            print_state(&run, shell);
+            told.clone_from(&run.reason);
+        }
+        if matches!(run.state(), State::Waiting | State::Running) {
+            continue;
+        }
+        if run.attempt > 1 && !run.job().is_preview() {
+            shell.status(Tone::Warn, "Repeated", "an earlier attempt was lost; what it has done stays, and the report does not count it");
+        }
+        return output.ok_or_else(|| {
+            let message = format!("the run {id} has ended without a report: {}", run.reason);
+            match run.state() {
+                State::Cancelled => CommandError::problems(message),
+                _ => CommandError::environment(message).hint("remove the cause, and repeat this command; it does nothing twice"),
+            }
+        });
+    }
+}
+
+/// Prints the output of a job as if the command had run here.
+pub(super) fn print(output: &JobOutput, shell: &Shell) -> Exit {
+    shell.print(&output.stdout);
+    if !output.stderr.is_empty() {
+        shell.error_text(&output.stderr);
+    }
+    Exit::of(output.exit_code)
+}
+
+/// The options that name the same place in the cluster, for commands in hints.
+pub(super) fn place(workspace: &Workspace) -> String {
+    format!("--workspace {} --env {}", slug(&workspace.manifest().name), workspace.environment().name)
+}
+
+/// Fails only if the job has failed. Rows that stay are its result.
+pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let request = JOB.get().and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
+    let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
+    let artifact = match artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)? {
+        Ok(artifact) => artifact,
+        Err(exit) => return Ok(exit),
+    };
+    let files: Arc<dyn FileTree> = Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
+    let (global, recorder) = (Global { files: Some(files), ..global.clone() }, Shell::recording(request.quiet));
+    let (site, mut report) = (Site { global: &global, shell: &recorder, is_json: request.json, job: Some(args) }, JobReport::default());
+    let done = match (&request.erasure, &request.replay) {
+        (Some(erasure), _) => erase::work(erasure, &site, &mut report),
+        (None, replay) => replay::work(&replay.clone().unwrap_or_default(), &site, &mut report),
+    };
+    let has_failed = done.is_err() || report.outcome.is_empty() || report.runs.iter().any(|run| run.error.is_some());
+    let exit = done.unwrap_or_else(|error| {
+        recorder.error(&error);
+        // The message can repeat a part of the request.
+        let code = error.code.map_or_else(|| "an error".to_owned(), |code| format!("the error {code}"));
+        report.outcome = format!("it has stopped with {code}; only the command that has started it shows the message");
+        error.exit
+    });
+    (report.stdout, report.stderr) = recorder.recorded();
+    shell.print_file(&serde_json::to_string(&JobReport { exit_code: exit as u8, ..report })?);
+    Ok(if has_failed { exit } else { Exit::Ok })
+}
