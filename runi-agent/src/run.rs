@@ -362,10 +362,8 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                 let part: Vec<u8> = pending.text.drain(..end).collect();
                 (String::from_utf8_lossy(&part).into_owned(), pending.has_ended && pending.text.is_empty())
             };
-            if !text.is_empty() {
-                if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
-                    error.clone_into(&mut last_error);
-                }
+            if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
+                error.clone_into(&mut last_error);
             }
             // The warnings of a job could name a partition of the person.
             if !text.is_empty() && !run.job().is_some() {

@@ -168,7 +168,8 @@ async fn failure(link: &mut (impl AsyncRead + Unpin), used: &mut Option<SliceUsa
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
     use crate::agent::{Connections, Options, lock};
