@@ -89,7 +89,13 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect("bob", root, &["evidence", "--framework", "soc2"], 1, "only administrators");
     cluster.expect("dev", root, &["evidence", "--framework", "soc2", "--herd", "team"], 1, "`read:audit`");
     let (code, own) = cluster.run_as("bob", root, &["evidence", "--framework", "hipaa", "--herd", "team"]);
-    assert!(code == 0 && own.contains("ours") && !own.contains("theirs") && !own.contains("ada"), "{own}");
+    assert!(
+        code == 0
+            && own.contains("ours")
+            && !own.contains("theirs")
+            && !own.split(|c: char| !c.is_alphanumeric()).any(|word| word == "ada"),
+        "{own}"
+    );
 }
 
 #[test]
