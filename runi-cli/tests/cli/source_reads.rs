@@ -101,3 +101,21 @@ fn workers_and_memory_do_not_change_the_result() {
         assert_eq!(sorted(&one), sorted(&many), "{path}");
     }
 }
+
+#[test]
+fn a_contract_reads_what_it_has_written_if_the_format_lacks_its_types() {
+    let rows = "id,name,big,local,at\n255,a,18446744073709551615,2026-01-01T00:00:01,2026-01-01T00:00:01Z\n";
+    for format in ["parquet", "delta"] {
+        let space = Space::rows(rows);
+        let fields = "id uint8\n  name string\n  big uint64\n  local timestamp(s)\n  at timestamp(UTC, s)";
+        space.write("contracts/row.contract", format!("Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  {fields}\n"));
+        let (given, typed) = ("type=csv, path=\"data/rows.csv\"", format!("type={format}, path=\"out/typed\""));
+        let copy = |name: &str, from: &str, to: &str| {
+            format!("Scenario: {name}\n  @source({from}, contract=Row) as rows\n  @sink({to}, contract=Row)\n")
+        };
+        let scenarios = [copy("Write", given, &typed), copy("Read", &typed, "type=csv, path=\"out/rows.csv\"")];
+        space.write("features/copy.dsl", format!("Feature: Copies\n{}", scenarios.concat()));
+        space.runi(&["run"]).exits(0);
+        assert_eq!(space.text("out/rows.csv"), rows, "{format}");
+    }
+}

@@ -4,6 +4,7 @@ use super::encode::EncodeError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, SchemaRef, TimeUnit};
+use runi_model::ir::Format;
 use std::sync::Arc;
 
 /// Returns the replacement of a type. `None` keeps the type.
@@ -14,21 +15,40 @@ pub(super) fn plain_fields(schema: &SchemaRef) -> Vec<FieldRef> {
     map_fields(schema, |ty| Ok(plain(ty)))
 }
 
-/// Parquet has no times in seconds.
 pub(super) fn parquet_fields(schema: &SchemaRef) -> Vec<FieldRef> {
-    map_fields(schema, |ty| {
-        Ok(match ty {
-            DataType::Timestamp(TimeUnit::Second, zone) => Some(DataType::Timestamp(TimeUnit::Millisecond, zone.clone())),
-            DataType::Time32(TimeUnit::Second) => Some(DataType::Time32(TimeUnit::Millisecond)),
-            DataType::Date64 => Some(DataType::Date32),
-            other => plain(other),
-        })
-    })
+    map_fields(schema, |ty| Ok(parquet_type(ty)))
+}
+
+/// Parquet has no times in seconds.
+fn parquet_type(ty: &DataType) -> Option<DataType> {
+    match ty {
+        DataType::Timestamp(TimeUnit::Second, zone) => Some(DataType::Timestamp(TimeUnit::Millisecond, zone.clone())),
+        DataType::Time32(TimeUnit::Second) => Some(DataType::Time32(TimeUnit::Millisecond)),
+        DataType::Date64 => Some(DataType::Date32),
+        other => plain(other),
+    }
+}
+
+/// The type that a sink writes instead of `ty`, if its format lacks this one. `None` for lists, structs and maps.
+pub(crate) fn substitute(format: &Format, ty: &DataType) -> Option<DataType> {
+    match format {
+        Format::Parquet { .. } => parquet_type(ty),
+        Format::Delta => delta_type(ty).ok().flatten(),
+        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Postgres { .. } => None,
+    }
+}
+
+pub(super) fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, String> {
+    schema
+        .fields()
+        .iter()
+        .map(|field| map_field(field, delta_type).map_err(|message| format!("column `{}`: {message}", field.name())))
+        .collect()
 }
 
 /// Delta has no unsigned integers and no times of day, and all of its timestamps are in microseconds.
-pub(super) fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, String> {
-    let map: MapType = |ty| match ty {
+fn delta_type(ty: &DataType) -> Result<Option<DataType>, String> {
+    match ty {
         DataType::UInt8 => Ok(Some(DataType::Int16)),
         DataType::UInt16 => Ok(Some(DataType::Int32)),
         DataType::UInt32 => Ok(Some(DataType::Int64)),
@@ -41,8 +61,7 @@ pub(super) fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, String> 
         DataType::LargeBinary | DataType::FixedSizeBinary(_) => Ok(Some(DataType::Binary)),
         DataType::Float16 => Ok(Some(DataType::Float32)),
         other => Ok(plain(other)),
-    };
-    schema.fields().iter().map(|field| map_field(field, map).map_err(|message| format!("column `{}`: {message}", field.name()))).collect()
+    }
 }
 
 /// PostgreSQL has no unsigned integers, and all of its times are in microseconds.

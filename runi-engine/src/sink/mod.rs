@@ -18,7 +18,7 @@ mod block;
 mod cell_text;
 mod claim;
 mod column_settings;
-mod columns;
+pub(crate) mod columns;
 mod csv;
 mod data_files;
 mod delta;

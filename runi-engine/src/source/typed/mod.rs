@@ -22,6 +22,7 @@ use crate::digest;
 use crate::error::EngineError;
 use crate::hive;
 use crate::rows::{Chunk, RawCell, RawRecords, Rows};
+use crate::sink::columns::substitute;
 use crate::sql::types::{from_arrow, to_arrow, widens};
 use ::parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use arrow::array::{Array, RecordBatch};
@@ -135,8 +136,11 @@ impl Fields {
             let Some(index) = target.filter(|index| contract.fields.get(*index).is_some_and(|field| field.ty != DataType::Unknown)) else {
                 continue;
             };
-            drift.extend(retyped(contract, index, column));
             let wanted = schema.field(index).data_type();
+            // A contract must be able to read what it has written. A cell that does not fit is quarantined.
+            if substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type()) {
+                drift.extend(retyped(contract, index, column));
+            }
             if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
                 let declared = schema.field(index).name();
                 return Err(bad(format!(
