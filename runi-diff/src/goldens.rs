@@ -39,7 +39,8 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
 fn golden_change(pair: &Pair, (path, text): &FileText, scenario: &Scenario, golden: &Golden) -> Option<ScenarioChange> {
     let environment = pair.head.environment();
     // All other arguments are paths.
-    let is_path = |name: &str| !["sink", "of"].contains(&name);
+    let is_source = |name: &str| scenario.sources.iter().filter_map(|source| source.name.as_ref()).any(|source| source.value == name);
+    let is_path = |name: &str| !["sink", "of"].contains(&name) && (!Golden::MODES.contains(&name) || is_source(name));
     let files = named_arguments(&golden.args).into_iter().filter(|(name, _)| is_path(name));
     let (rule, message) = files.map(|(_, file)| with_variables(&file, &environment)).find_map(|file| file_change(pair, &file))?;
     let item = Item { kind: ItemKind::Scenario, name: scenario.name.value.clone() };

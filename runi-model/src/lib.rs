@@ -20,6 +20,7 @@ pub mod graph;
 pub mod interval;
 pub mod ir;
 pub mod lookup;
+pub mod markdown;
 pub mod name;
 pub mod pattern;
 pub mod probe;

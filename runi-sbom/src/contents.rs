@@ -288,8 +288,7 @@ fn inputs<'p>(workspace: &Workspace, pipelines: impl Iterator<Item = &'p Pipelin
     let mut paths: BTreeSet<String> = workspace.paths().map(str::to_owned).collect();
     paths.extend([manifest::FILE.to_owned(), "Runi.lock".to_owned()]);
     for pipeline in pipelines {
-        paths
-            .extend(pipeline.goldens.iter().flat_map(|golden| golden.inputs.iter().map(|(_, path)| path).chain([&golden.output])).cloned());
+        paths.extend(pipeline.goldens.iter().flat_map(|golden| golden.files()).cloned());
         paths.extend(commit.into_iter().flat_map(|commit| test_data::committed(pipeline, commit)).cloned());
     }
     // These directories have secrets of git and of Runi.

@@ -1,5 +1,6 @@
 //! Runs a pipeline and captures the output of its sinks.
 
+use crate::golden::{Before, key_of};
 use crate::limits::{read_output, run_limited};
 use crate::report::QuarantinedRow;
 use arrow::array::{Array, AsArray, RecordBatch};
@@ -7,6 +8,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, SecretOrigin};
 use runi_model::ir::{Format, Location, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::record::RunRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -21,6 +23,8 @@ pub struct Inputs {
     pub root: PathBuf,
     /// Replaces the locations of sources, by name.
     pub locations: BTreeMap<String, Location>,
+    /// The rows that a table has before the run. Its sink then has all rows of the table in [`Captured::sinks`].
+    pub(crate) before: Option<Before>,
     /// Removes `root` at the end, if it was made for the test.
     _temporary: Option<TempDir>,
 }
@@ -29,7 +33,7 @@ impl Inputs {
     /// The files of a workspace.
     #[must_use]
     pub fn in_workspace(root: &Path) -> Self {
-        Self { root: root.to_owned(), locations: BTreeMap::new(), _temporary: None }
+        Self { root: root.to_owned(), locations: BTreeMap::new(), before: None, _temporary: None }
     }
 
     /// An empty directory for generated files.
@@ -38,7 +42,7 @@ impl Inputs {
     /// The directory cannot be created.
     pub fn temporary() -> Result<Self, EngineError> {
         let directory = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
-        Ok(Self { root: directory.path().to_owned(), locations: BTreeMap::new(), _temporary: Some(directory) })
+        Ok(Self { root: directory.path().to_owned(), locations: BTreeMap::new(), before: None, _temporary: Some(directory) })
     }
 }
 
@@ -49,6 +53,9 @@ pub struct Captured {
     pub sinks: BTreeMap<String, (SchemaRef, Vec<RecordBatch>)>,
     /// [`INVALID`], and the names of sinks with `on=invalid`.
     pub quarantines: BTreeSet<String>,
+    /// The key in the contract of each sink. Empty if it has none.
+    pub keys: BTreeMap<String, Vec<String>>,
+    pub record: RunRecord,
 }
 
 impl Captured {
@@ -117,6 +124,8 @@ const NO_ROWS: &str = ".runi/no-rows";
 /// The run fails, or its output cannot be read.
 pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, CaptureError> {
     let root = inputs.root.as_path();
+    let readers = inputs.before.iter().flat_map(|before| before.readers(pipeline));
+    let previous: Vec<NodeId> = readers.filter(|node| !inputs.locations.contains_key(&node.name)).map(|node| node.id).collect();
     let mut pipeline = pipeline.clone();
     for node in &mut pipeline.nodes {
         let NodeKind::Source(source) = &mut node.kind else { continue };
@@ -160,6 +169,9 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
         sink.partition.clear();
         sink.mode = WriteMode::Replace { by: Vec::new(), delete: sink.mode.delete().map(str::to_owned), order: None };
     }
+    if let Some(before) = &inputs.before {
+        before.prepare(&mut pipeline, &previous, dir.path())?;
+    }
     pipeline.quality.clear();
     pipeline.asserts.clear();
     pipeline.alerts.clear();
@@ -167,15 +179,19 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
     options.workers = Some(1);
     options.recorded = false;
     options.secrets = pipeline.secrets().map(|reference| (reference.clone(), SecretOrigin::Test)).collect();
-    run_limited(&pipeline, &options, dir.path())?;
+    let record = run_limited(&pipeline, &options, dir.path())?;
     let mut sinks = BTreeMap::new();
     for sink in &pipeline.sinks {
-        let rows = read_output(Path::new(&sink.location.path))?;
+        let rows = match inputs.before.as_ref().filter(|_| sink.location.format.is_table()) {
+            Some(before) => before.rows_after(&sink.location, dir.path())?,
+            None => read_output(Path::new(&sink.location.path))?,
+        };
         if sink.route == Route::Invalid {
             sinks.extend(quarantines.iter().map(|name| (name.clone(), rows.clone())));
         } else {
             sinks.insert(sink.name.clone(), rows);
         }
     }
-    Ok(Captured { sinks, quarantines })
+    let keys = pipeline.sinks.iter().map(|sink| (sink.name.clone(), key_of(sink))).collect();
+    Ok(Captured { sinks, quarantines, keys, record })
 }

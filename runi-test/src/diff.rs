@@ -1,16 +1,19 @@
 //! Compares expected with actual rows and columns.
 
+mod align;
+
+pub use crate::golden::Problem;
+
 use crate::table::{Row, Table, texts};
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::{DataType, SchemaRef};
+use align::{Measure, Measures, Tables};
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
 use runi_engine::source::plain;
 use runi_engine::sql::types::from_arrow;
+use runi_model::ir::GoldenMode;
 use serde_json::Value;
 use std::cmp::Reverse;
-use std::collections::HashMap;
-
-/// With more unmatched rows than this, they are not paired by similarity.
-const MAX_PAIRED: usize = 200;
+use std::fmt;
 
 /// Which columns are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,12 +26,17 @@ pub enum Scope {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
 pub struct TableDiff {
+    /// What is wrong with the file of a golden. The rest then shows what an update would change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Problem>,
     /// Expected columns that the output lacks.
     pub missing_columns: Vec<String>,
     /// Columns that only the output has, for [`Scope::All`].
     pub extra_columns: Vec<String>,
     /// The compared columns.
     pub columns: Vec<String>,
+    /// The columns by which changed rows were found. Empty if they were found by similarity.
+    pub key: Vec<String>,
     /// Expected cells that are invalid for the column's type, so that no row can match.
     pub unreadable: Vec<InvalidCell>,
     /// Expected rows that the output lacks, with their row number from 1.
@@ -36,6 +44,12 @@ pub struct TableDiff {
     /// Rows that only the output has.
     pub extra: Vec<Row>,
     pub changed: Vec<ChangedRow>,
+    /// Rows at another position, if the order counts.
+    pub moved: Vec<MovedRow>,
+    /// The number of expected rows that the output has with the same cells, and that have not moved.
+    pub unchanged: usize,
+    /// The columns of the changed cells, the most frequent one first.
+    pub by_column: Vec<ChangedColumn>,
 }
 
 /// An expected cell that is invalid for the type of the actual column.
@@ -49,19 +63,52 @@ pub struct InvalidCell {
     pub ty: String,
 }
 
-/// An expected row, and a similar one from the output.
+impl fmt::Display for InvalidCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` is `{:.100}`, which is not a valid {}", self.column, self.text, self.ty)
+    }
+}
+
+/// An expected row, and the one from the output that has the same key, or is similar.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct ChangedRow {
     /// The row number in the expected table, from 1.
     pub row: usize,
     pub expected: Row,
     pub actual: Row,
+    /// The cells that differ by more than their tolerance.
+    pub cells: Vec<ChangedCell>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct ChangedCell {
+    pub column: String,
+    pub old: Option<String>,
+    pub new: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct MovedRow {
+    /// The row number in the expected table, from 1.
+    pub row: usize,
+    /// The row number in the output.
+    pub to: usize,
+    pub cells: Row,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct ChangedColumn {
+    pub column: String,
+    /// The number of rows in which it has changed.
+    pub rows: usize,
 }
 
 impl TableDiff {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.missing_columns.is_empty()
+        self.problem.is_none()
+            && self.moved.is_empty()
+            && self.missing_columns.is_empty()
             && self.extra_columns.is_empty()
             && self.unreadable.is_empty()
             && self.missing.is_empty()
@@ -84,10 +131,63 @@ impl TableDiff {
 /// # Errors
 /// A value cannot be converted to text.
 pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], scope: Scope) -> Result<TableDiff, String> {
+    compare_in_mode(expected, schema, actual, scope, &GoldenMode::default())
+}
+
+/// As [`compare`], with the order, the key and the tolerances of `mode`. The key is only used if all of its columns are compared exactly.
+pub(crate) fn compare_in_mode(
+    expected: &Table,
+    schema: &SchemaRef,
+    actual: &[RecordBatch],
+    scope: Scope,
+    mode: &GoldenMode,
+) -> Result<TableDiff, String> {
     let mut diff = TableDiff::default();
-    let mut expected_rows: Vec<Row> = vec![Row::new(); expected.rows.len()];
-    let mut is_valid = vec![true; expected_rows.len()];
-    let mut actual_rows: Vec<Row> = vec![Row::new(); actual.iter().map(RecordBatch::num_rows).sum()];
+    let tables = tables(expected, schema, actual, mode, &mut diff)?;
+    if scope == Scope::All {
+        let names = schema.fields().iter().map(|field| field.name());
+        diff.extra_columns = names.filter(|name| !expected.columns.contains(name)).cloned().collect();
+    }
+    let position = |name: &String| diff.columns.iter().position(|column| column == name).filter(|at| tables.measures[*at].is_none());
+    let key: Vec<usize> = mode.key.iter().map(position).collect::<Option<_>>().unwrap_or_default();
+    diff.key = key.iter().map(|at| diff.columns[*at].clone()).collect();
+    let pairs = tables.pairs(&key);
+    let mut counts = vec![0; diff.columns.len()];
+    for (at, (row, partner)) in tables.expected.iter().zip(&pairs.actual).enumerate() {
+        match *partner {
+            None => diff.missing.push((at + 1, row.clone())),
+            Some(other) if tables.is_same_row(at, other) => diff.unchanged += 1,
+            Some(other) => {
+                let actual = tables.actual[other].clone();
+                let mut cells = Vec::new();
+                for (column, name) in diff.columns.iter().enumerate().filter(|(column, _)| !tables.is_same_cell(at, other, *column)) {
+                    counts[column] += 1;
+                    cells.push(ChangedCell { column: name.clone(), old: row[column].clone(), new: actual[column].clone() });
+                }
+                diff.changed.push(ChangedRow { row: at + 1, expected: row.clone(), actual, cells });
+            }
+        }
+    }
+    diff.extra = tables.actual.iter().zip(&pairs.expected).filter(|(_, partner)| partner.is_none()).map(|(row, _)| row.clone()).collect();
+    if mode.ordered {
+        let moved = |(row, to): (usize, usize)| MovedRow { row: row + 1, to: to + 1, cells: tables.actual[to].clone() };
+        diff.moved = pairs.moved().into_iter().map(moved).collect();
+        diff.unchanged -= diff.moved.iter().filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1)).count();
+    }
+    let counted = diff.columns.iter().zip(counts).filter(|(_, rows)| *rows > 0);
+    diff.by_column = counted.map(|(column, rows)| ChangedColumn { column: column.clone(), rows }).collect();
+    diff.by_column.sort_by_key(|changed| Reverse(changed.rows));
+    Ok(diff)
+}
+
+/// The columns that both sides have. Adds the columns, and the cells that cannot be read, to `diff`.
+fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &GoldenMode, diff: &mut TableDiff) -> Result<Tables, String> {
+    let mut tables = Tables {
+        expected: vec![Row::new(); expected.rows.len()],
+        actual: vec![Row::new(); actual.iter().map(RecordBatch::num_rows).sum()],
+        is_valid: vec![true; expected.rows.len()],
+        measures: Vec::new(),
+    };
     for (index, name) in expected.columns.iter().enumerate() {
         let Ok(at) = schema.index_of(name) else {
             diff.missing_columns.push(name.clone());
@@ -96,7 +196,7 @@ pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], sco
         diff.columns.push(name.clone());
         let ty = schema.field(at).data_type();
         let texts: Vec<Option<&str>> = expected.rows.iter().map(|row| row.get(index).and_then(Option::as_deref)).collect();
-        let rows = expected_rows.iter_mut().zip(&mut is_valid).enumerate();
+        let rows = tables.expected.iter_mut().zip(&mut tables.is_valid).enumerate();
         for (cell, (number, (row, is_valid))) in canonical_texts(&texts, ty)?.into_iter().zip(rows) {
             match cell {
                 Ok(cell) => row.push(cell),
@@ -108,59 +208,40 @@ pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], sco
                 }
             }
         }
-        let mut rows = actual_rows.iter_mut();
+        let mut rows = tables.actual.iter_mut();
         for batch in actual {
             canonical(batch.column(at))?.into_iter().zip(rows.by_ref()).for_each(|(cell, row)| row.push(cell));
         }
+        let mut of_column = None;
+        if let Some(&tolerance) = mode.tolerances.get(name)
+            && let Some((values, _)) = plain::values(ty, texts).map_err(|error| error.to_string())?
+        {
+            let actual = actual.iter().map(|batch| measures(batch.column(at))).collect::<Result<Vec<_>, _>>()?.concat();
+            of_column = Some(Measures { tolerance, expected: measures(&values)?, actual });
+        }
+        tables.measures.push(of_column);
     }
     diff.unreadable.sort_by_key(|cell| cell.row);
-    if scope == Scope::All {
-        let names = schema.fields().iter().map(|field| field.name());
-        diff.extra_columns = names.filter(|name| !expected.columns.contains(name)).cloned().collect();
-    }
-
-    let mut unmatched: HashMap<&Row, usize> = HashMap::new();
-    for row in &actual_rows {
-        *unmatched.entry(row).or_default() += 1;
-    }
-    let mut missing = Vec::new();
-    for (number, (row, is_valid)) in expected_rows.iter().zip(is_valid).enumerate() {
-        match unmatched.get_mut(row).filter(|_| is_valid) {
-            Some(count) if *count > 0 => *count -= 1,
-            _ => missing.push((number + 1, row.clone())),
-        }
-    }
-    let mut extra = Vec::new();
-    for row in &actual_rows {
-        if let Some(count) = unmatched.get_mut(row).filter(|count| **count > 0) {
-            *count -= 1;
-            extra.push(row.clone());
-        }
-    }
-    pair_similar(&mut diff, missing, extra);
-    Ok(diff)
+    Ok(tables)
 }
 
-/// Pairs rows that share at least half of their cells. The others are missing or extra.
-fn pair_similar(diff: &mut TableDiff, missing: Vec<(usize, Row)>, mut extra: Vec<Row>) {
-    if missing.len() > MAX_PAIRED || extra.len() > MAX_PAIRED {
-        (diff.missing, diff.extra) = (missing, extra);
-        return;
-    }
-    let equal_cells = |a: &Row, b: &Row| a.iter().zip(b).filter(|(a, b)| a == b).count();
-    for (row, expected) in missing {
-        // Of equally similar rows, the first one is chosen.
-        let most_similar = extra.iter().enumerate().map(|(at, actual)| (equal_cells(&expected, actual), Reverse(at))).max();
-        match most_similar.filter(|(equal, _)| *equal > 0 && equal * 2 >= expected.len()) {
-            Some((_, Reverse(at))) => diff.changed.push(ChangedRow { row, expected, actual: extra.remove(at) }),
-            None => diff.missing.push((row, expected)),
-        }
-    }
-    diff.extra = extra;
+fn measures(column: &ArrayRef) -> Result<Vec<Option<Measure>>, String> {
+    let (DataType::Timestamp(unit, _) | DataType::Time64(unit)) = column.data_type() else {
+        let number = |text: Option<String>| text?.parse().ok().filter(|number: &f64| number.is_finite()).map(Measure::Number);
+        return Ok(texts(column)?.into_iter().map(number).collect());
+    };
+    let factor: i128 = match unit {
+        TimeUnit::Second => 1_000_000_000,
+        TimeUnit::Millisecond => 1_000_000,
+        TimeUnit::Microsecond => 1_000,
+        TimeUnit::Nanosecond => 1,
+    };
+    let ticks = arrow::compute::cast(column, &DataType::Int64).map_err(|error| error.to_string())?;
+    Ok(ticks.as_primitive::<Int64Type>().iter().map(|ticks| Some(Measure::Nanoseconds(i128::from(ticks?) * factor))).collect())
 }
 
 /// Expected texts in the canonical form of `ty`; `Err` has a text that is invalid for it.
-fn canonical_texts(texts: &[Option<&str>], ty: &DataType) -> Result<Vec<Result<Option<String>, String>>, String> {
+pub(crate) fn canonical_texts(texts: &[Option<&str>], ty: &DataType) -> Result<Vec<Result<Option<String>, String>>, String> {
     let Some((values, failures)) = plain::values(ty, texts.iter().copied()).map_err(|error| error.to_string())? else {
         return Ok(texts.iter().map(|text| Ok(text.map(str::to_owned))).collect());
     };
@@ -214,153 +295,4 @@ fn canonical_value(value: Value) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use arrow::array::{Array, Decimal128Array, Float64Array, Int64Array, StringArray};
-    use arrow::datatypes::{Field, Schema};
-    use std::sync::Arc;
-
-    fn table(columns: &[&str], rows: &[&[&str]]) -> Table {
-        let cell = |text: &&str| if *text == "null" { None } else { Some((*text).to_owned()) };
-        Table {
-            columns: columns.iter().map(|c| (*c).to_owned()).collect(),
-            rows: rows.iter().map(|row| row.iter().map(cell).collect()).collect(),
-            ..Table::default()
-        }
-    }
-
-    fn actual() -> (SchemaRef, Vec<RecordBatch>) {
-        let schema =
-            Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true), Field::new("price", DataType::Decimal128(9, 2), true)]));
-        let price = Decimal128Array::from(vec![Some(100), None, Some(250)]).with_precision_and_scale(9, 2).unwrap();
-        let batch = RecordBatch::try_new(Arc::clone(&schema), vec![Arc::new(Int64Array::from(vec![1, 2, 3])), Arc::new(price)]).unwrap();
-        (schema, vec![batch])
-    }
-
-    #[test]
-    fn order_and_spelling_of_numbers_do_not_matter() {
-        let (schema, batches) = actual();
-        let expected = table(&["price", "id"], &[&["2.5", "3"], &["1", "1"], &["null", "2"]]);
-        assert!(compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap().is_empty());
-    }
-
-    #[test]
-    fn changed_missing_and_extra_rows_are_separate() {
-        let (schema, batches) = actual();
-        let expected = table(&["id", "price"], &[&["1", "1.00"], &["3", "9.99"], &["7", "7"]]);
-        let diff = compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap();
-        assert_eq!(diff.changed.len(), 1);
-        assert_eq!((diff.changed[0].row, diff.changed[0].actual[1].as_deref()), (2, Some("2.50")));
-        assert_eq!(diff.missing.len(), 1);
-        assert_eq!(diff.extra, [vec![Some("2".to_owned()), None]]);
-    }
-
-    #[test]
-    fn a_repeated_row_is_an_extra_row() {
-        let (schema, batches) = actual();
-        let twice = vec![batches[0].clone(), batches[0].slice(0, 1)];
-        let expected = table(&["id"], &[&["1"], &["2"], &["3"]]);
-        assert_eq!(compare(&expected, &schema, &twice, Scope::ExpectedColumns).unwrap().extra.len(), 1);
-    }
-
-    #[test]
-    fn missing_columns_are_reported() {
-        let (schema, batches) = actual();
-        assert_eq!(compare(&table(&["cost"], &[&["1"]]), &schema, &batches, Scope::ExpectedColumns).unwrap().missing_columns, ["cost"]);
-    }
-
-    /// Whether `values` equals `expected`.
-    fn same(values: &ArrayRef, expected: &[&str]) -> bool {
-        let schema = Arc::new(Schema::new(vec![Field::new("x", values.data_type().clone(), true)]));
-        let batch = RecordBatch::try_new(Arc::clone(&schema), vec![Arc::clone(values)]).unwrap();
-        let rows: Vec<&[&str]> = expected.iter().map(std::slice::from_ref).collect();
-        let diff = compare(&table(&["x"], &rows), &schema, &[batch], Scope::ExpectedColumns).unwrap();
-        diff.is_empty()
-    }
-
-    fn column(ty: &DataType, texts: &[&str]) -> ArrayRef {
-        let cells = texts.iter().map(|text| (*text != "null").then_some(*text));
-        let (values, failures) = plain::values(ty, cells).unwrap().unwrap();
-        assert!(failures.is_none(), "{ty}: {texts:?}");
-        values
-    }
-
-    #[test]
-    fn texts_are_compared_as_values_of_the_type() {
-        use arrow::datatypes::TimeUnit;
-        let at = |unit, zone: Option<&str>| DataType::Timestamp(unit, zone.map(Into::into));
-        let list = DataType::List(Arc::new(Field::new_list_field(DataType::Decimal128(30, 20), true)));
-        for (ty, value, right, wrong) in [
-            (DataType::Decimal128(10, 2), "2.00", &["2", "2.0", "2e0"][..], &["1.999", "2.001", "two"][..]),
-            (DataType::Int64, "2", &["+2"], &["1.5", "2.4", "2.0", ""]),
-            (DataType::UInt8, "255", &["255"], &["256", "-1"]),
-            (DataType::Boolean, "true", &["TRUE", "yes"], &["2", "tru"]),
-            (DataType::Date32, "2026-01-05", &["2026-01-05"], &["2026-01-05T10:00:00", "2026-1-5"]),
-            (DataType::Time64(TimeUnit::Microsecond), "10:00:00", &["10:00"], &["10:00:00.0000001"]),
-            (at(TimeUnit::Second, Some("UTC")), "2026-01-05T10:00:00Z", &["2026-01-05T11:00:00+01:00"], &["2026-01-05T10:00:00.4Z"]),
-            (at(TimeUnit::Second, None), "2026-01-05T10:00:00", &["2026-01-05 10:00"], &["2026-01-05T10:00:00+01:00"]),
-            // Local time, and the same moment in UTC.
-            (
-                at(TimeUnit::Millisecond, Some("Europe/Paris")),
-                "2026-07-01T10:00:00Z",
-                &["2026-07-01T12:00:00", "2026-07-01T10:00:00Z"],
-                &["2026-07-01T12:00:00Z"],
-            ),
-            (DataType::Float64, "inf", &["inf"], &["1e400", "-inf"]),
-            (DataType::Float64, "NaN", &["NaN"], &["0", "null"]),
-            (DataType::Float64, "0", &["-0.0", "0"], &["1e-300"]),
-            (DataType::Float64, "0.1", &["0.1", "0.10000000000000001"], &["0.1000001"]),
-            (DataType::Utf8View, "", &[""], &["null", " "]),
-            (DataType::BinaryView, "00ff", &["00FF"], &["0f", "x"]),
-            (list, "[1.00000000000000000001]", &["[\"1.00000000000000000001\"]"], &["[1.00000000000000000002]", "[1]", "[]"]),
-        ] {
-            let values = column(&ty, &[value]);
-            right.iter().for_each(|text| assert!(same(&values, &[text]), "{ty}: {text} is {value}"));
-            wrong.iter().for_each(|text| assert!(!same(&values, &[text]), "{ty}: {text} is not {value}"));
-        }
-    }
-
-    #[test]
-    fn invalid_texts_are_reported_with_row_column_and_type() {
-        let (schema, batches) = actual();
-        let expected = table(&["id", "price"], &[&["1", "0.999"], &["2", "null"], &["3", "2.5"]]);
-        let diff = compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap();
-        let (text, ty) = ("0.999".to_owned(), "decimal(9, 2)".to_owned());
-        assert_eq!(diff.unreadable, [InvalidCell { row: 1, column: "price".to_owned(), text, ty }]);
-        assert_eq!((diff.changed.len(), diff.changed[0].actual[1].as_deref()), (1, Some("1.00")));
-    }
-
-    #[test]
-    fn extra_columns_are_reported_for_scope_all() {
-        let (schema, batches) = actual();
-        let expected = table(&["id"], &[&["1"], &["2"], &["3"]]);
-        assert!(compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap().is_empty());
-        let diff = compare(&expected, &schema, &batches, Scope::All).unwrap();
-        assert_eq!(diff.extra_columns, ["price"]);
-        assert!(!diff.is_empty());
-    }
-
-    #[test]
-    fn rows_are_compared_in_any_order_and_across_batches() {
-        let text = |texts: &[&str]| -> ArrayRef { Arc::new(StringArray::from(texts.to_vec())) };
-        assert!(same(&text(&["b", "a", "b"]), &["a", "b", "b"]));
-        assert!(!same(&text(&["b", "a", "b"]), &["a", "a", "b"]));
-        assert!(!same(&text(&["b", "b"]), &["b"]));
-        assert!(same(&text(&[]), &[]));
-        let floats: ArrayRef = Arc::new(Float64Array::from(vec![0.1 + 0.2, f64::NAN]));
-        assert!(same(&floats, &["NaN", "0.3"]));
-    }
-
-    #[test]
-    fn order_matters_in_lists_but_not_in_maps() {
-        let entries = vec![Field::new("key", DataType::Utf8View, false), Field::new("value", DataType::Float64, true)];
-        let map = DataType::Map(Arc::new(Field::new("entries", DataType::Struct(entries.into()), false)), false);
-        let values = column(&map, &["{\"b\": 0.30000000000000004, \"a\": null}"]);
-        assert!(same(&values, &["{\"a\": null, \"b\": 0.3}"]));
-        assert!(!same(&values, &["{\"a\": null, \"b\": 0.4}"]));
-        let list = DataType::List(Arc::new(Field::new_list_field(DataType::Int64, true)));
-        let values = column(&list, &["[1, 2]", "[]", "null"]);
-        assert!(same(&values, &["null", "[]", "[1,2]"]));
-        assert!(!same(&values, &["null", "[]", "[2,1]"]));
-    }
-}
+mod tests;

@@ -2,7 +2,7 @@
 
 use crate::capture::{Captured, Inputs, cell_texts};
 use crate::case::{Case, Expected};
-use crate::diff::{Scope, TableDiff, compare};
+use crate::diff::{Scope, TableDiff, compare, compare_in_mode};
 use crate::fill::{ExampleSource, fill};
 use crate::report::Outcome;
 use crate::table::Table;
@@ -15,7 +15,7 @@ use runi_lang::ast::{
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
-use runi_model::ir::{ContractBinding, Csv, Format, Location, NodeKind, Pipeline};
+use runi_model::ir::{ContractBinding, Csv, Format, GoldenMode, Location, NodeKind, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -151,7 +151,8 @@ pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, 
             let (schema, batches) = quarantine_table(batches, &expected)?;
             compare(&expected, &schema, &batches, Scope::ExpectedColumns)?
         } else {
-            let diff = compare(&expected, schema, batches, Scope::ExpectedColumns)?;
+            let mode = GoldenMode { key: captured.keys.get(name).cloned().unwrap_or_default(), ..GoldenMode::default() };
+            let diff = compare_in_mode(&expected, schema, batches, Scope::ExpectedColumns, &mode)?;
             lacks_rows |= diff.lacks_rows();
             diff
         };

@@ -1,14 +1,27 @@
 //! `@golden`: runs a scenario on files and compares its output with a file.
 
+mod before;
+mod output;
+mod problem;
+
+pub(crate) use before::Before;
+pub use problem::Problem;
+
 use crate::capture::{Captured, Inputs};
 use crate::case::{Case, Expected};
-use crate::diff::{Scope, compare};
-use crate::report::Outcome;
-use crate::table::{Table, TableError};
-use arrow::array::RecordBatch;
-use runi_model::ir::{Compression, Csv, Format, GoldenNode, Location, NodeKind, Pipeline};
+use crate::diff::{Scope, TableDiff, canonical_texts, compare_in_mode};
+use crate::report::{Outcome, row_text};
+use crate::table::{Row, Table, TableError};
+use arrow::datatypes::SchemaRef;
+use output::{Output, output};
+use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
+use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, NodeKind, Pipeline, SinkNode};
+use runi_model::text::plural;
+use std::collections::HashSet;
 use std::path::Path;
-use std::sync::Arc;
+
+const UPDATE: &str = "if the output is right, run `runi test --update`";
+const CORRECT: &str = "correct the file, or run `runi test --update`";
 
 pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Result<Case, String> {
     let mut inputs = Inputs::in_workspace(root);
@@ -19,40 +32,111 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Res
         });
         inputs.locations.insert(view.clone(), location(path, declared)?);
     }
+    if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
+        inputs.before = Some(Before::read(root, path, sink)?);
+    }
     Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone()) })
 }
 
 /// Compares an output with its golden. With `update`, overwrites the golden if it differs.
 pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, update: bool) -> Result<Outcome, String> {
-    let (schema, batches) = captured.sinks.get(&golden.sink).ok_or_else(|| format!("unknown sink `{}`", golden.sink))?;
-    let is_quarantine = captured.quarantines.contains(&golden.sink);
-    // The id of the run in the quarantine is always different.
-    let columns: Vec<usize> = (0..schema.fields().len()).filter(|at| !is_quarantine || schema.field(*at).name() != "run_id").collect();
-    let schema = Arc::new(schema.project(&columns).map_err(|error| error.to_string())?);
-    let batches: Vec<RecordBatch> =
-        batches.iter().map(|batch| batch.project(&columns)).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    let overwrite = || {
-        let actual = Table::from_batches(&schema, &batches)?;
-        actual.write(root, &golden.output).map(|()| Outcome::Updated).map_err(|error| error.to_string())
+    let Output { rows, key, left_out } = output(golden, captured)?;
+    let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
+    let actual = || Table::from_batches(&schema, &batches);
+    if !golden.mode.key.is_empty()
+        && let Some((_, cells)) = repeated_key(&actual()?, &schema, &key)?
+    {
+        return Err(format!(
+            "{}: `{}` has several rows with the key {cells}; correct the scenario or `key=`",
+            REPEATED_KEY.id, golden.sink
+        ));
+    }
+    let (mut expected, lines, mut problem) = match Table::read(root, path) {
+        Ok((expected, lines)) => (expected, lines, None),
+        Err(TableError::Missing) => {
+            (Table::default(), Vec::new(), Some(Problem::new(&MISSING, path, None, "the file does not exist", UPDATE)))
+        }
+        Err(TableError::Content { line, message }) => {
+            (Table::default(), Vec::new(), Some(Problem::new(&UNREADABLE, path, line, message, CORRECT)))
+        }
+        Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
     };
-    let mut expected = match Table::read(root, &golden.output) {
-        Ok(expected) => expected,
-        Err(TableError::Missing { .. } | TableError::Content { .. }) if update => return overwrite(),
-        Err(error) => return Err(error.to_string()),
-    };
-    if expected.columns.is_empty() {
-        // A JSON file without rows has no column names.
+    if expected.columns.is_empty() && expected.rows.is_empty() {
+        // A JSON file without rows has no column names, but a CSV file has.
+        let rows = batches[0].num_rows();
+        if problem.is_none() && (rows > 0 || is_csv(path)) {
+            let message = format!(
+                "the file is empty, but `{}` has {}",
+                golden.sink,
+                if rows > 0 { plural(rows as u64, "row") } else { "columns".to_owned() }
+            );
+            problem = Some(Problem::new(&EMPTY, path, None, message, UPDATE));
+        }
         expected.columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     }
-    let diff = compare(&expected, &schema, &batches, Scope::All)?;
+    let mut diff = compare_in_mode(&expected, &schema, &batches, Scope::All, &GoldenMode { key, ..golden.mode.clone() })?;
+    diff.missing_columns.retain(|name| !left_out.contains(name));
+    diff.problem = problem.or_else(|| other_schema(golden, &diff, &expected, &lines));
+    if diff.problem.is_none()
+        && let Some((at, cells)) = repeated_key(&expected, &schema, &golden.mode.key)?
+    {
+        let message = format!("an earlier row also has the key {cells}");
+        diff.problem = Some(Problem::new(&REPEATED_KEY, path, lines.get(at).copied(), message, CORRECT));
+    }
     if diff.is_empty() {
         return Ok(Outcome::Passed);
     }
     if update {
-        return overwrite();
+        return actual()?.write(root, path).map(|()| Outcome::Updated).map_err(|error| error.to_string());
     }
-    let quarantined = if diff.lacks_rows() && !is_quarantine { captured.quarantined() } else { Vec::new() };
+    let is_sink = captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);
+    let quarantined = if diff.lacks_rows() && is_sink { captured.quarantined() } else { Vec::new() };
     Ok(Outcome::Failed { differences: vec![(golden.sink.clone(), diff)], quarantined })
+}
+
+/// The first column or cell of the file that does not fit the output.
+fn other_schema(golden: &GoldenNode, diff: &TableDiff, expected: &Table, lines: &[usize]) -> Option<Problem> {
+    let (path, sink) = (golden.output.as_str(), &golden.sink);
+    let (line, message) = if let Some(name) = diff.missing_columns.first() {
+        (line_of_column(expected, lines, path, name), format!("the file has the column `{name}`, which `{sink}` lacks"))
+    } else if let Some(name) = diff.extra_columns.first() {
+        (line_of_column(expected, lines, path, name), format!("the file lacks the column `{name}` of `{sink}`"))
+    } else {
+        let cell = diff.unreadable.first()?;
+        (lines.get(cell.row - 1).copied(), cell.to_string())
+    };
+    Some(Problem::new(&OTHER_SCHEMA, path, line, message, CORRECT))
+}
+
+fn is_csv(path: &str) -> bool {
+    Path::new(path).extension().is_some_and(|extension| extension == "csv")
+}
+
+/// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
+fn line_of_column(table: &Table, lines: &[usize], path: &str, name: &str) -> Option<usize> {
+    let row = table.columns.iter().position(|column| column == name).and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
+    if is_csv(path) { Some(1) } else { lines.get(row.unwrap_or(0)).copied() }
+}
+
+/// The primary key in the contract of a sink, or else other unique columns.
+pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
+    let Some(contract) = sink.contract.as_ref().map(|binding| &binding.contract) else { return Vec::new() };
+    let primary = contract.keys.iter().find(|key| key.primary).map(|key| key.columns.as_slice());
+    primary.or_else(|| contract.unique_columns().next()).unwrap_or_default().to_vec()
+}
+
+/// The index of the first row whose key an earlier row has, and this key as text. `schema` has the types.
+fn repeated_key(table: &Table, schema: &SchemaRef, key: &[String]) -> Result<Option<(usize, String)>, String> {
+    let mut keys = vec![Row::new(); if key.is_empty() { 0 } else { table.rows.len() }];
+    for name in key {
+        let (Some(at), Ok(field)) = (table.columns.iter().position(|column| column == name), schema.field_with_name(name)) else {
+            return Ok(None);
+        };
+        let texts: Vec<Option<&str>> = table.rows.iter().map(|row| row[at].as_deref()).collect();
+        canonical_texts(&texts, field.data_type())?.into_iter().zip(&mut keys).for_each(|(cell, key)| key.push(cell.unwrap_or_else(Some)));
+    }
+    let mut seen = HashSet::new();
+    Ok(keys.iter().position(|cells| !seen.insert(cells)).map(|at| (at, row_text(key.iter().zip(&keys[at])))))
 }
 
 /// How the input of a golden is read: by its extension. CSV files are read with the settings of the source if it is CSV too.

@@ -1,7 +1,7 @@
 //! Runs the tests that users write: goldens and `Examples:` tables.
 //!
 //! A test runs the real pipeline, but its sources read the rows of the test, its sinks are captured, and it writes no log and sends no
-//! alert ([`capture`]). The result is compared with the expected rows, in any order ([`diff`]). [`view`] shows the rows of one step.
+//! alert ([`capture`]). The result is compared with the expected rows ([`diff`]). [`view`] shows the rows of one step.
 
 pub mod capture;
 pub mod case;

@@ -7,6 +7,7 @@ use arrow::ipc::reader::FileReader;
 use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, run};
 use runi_model::ir::Pipeline;
+use runi_model::record::RunRecord;
 use std::fs::File;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,7 +25,7 @@ const MAX_VALUES: usize = 4_000_000;
 ///
 /// # Errors
 /// When the run fails or exceeds a limit.
-pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: &Path) -> Result<(), CaptureError> {
+pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: &Path) -> Result<RunRecord, CaptureError> {
     let started = Instant::now();
     let (done, ended) = channel::<()>();
     let outcome = std::thread::scope(|scope| {
@@ -44,14 +45,14 @@ pub(crate) fn run_limited(pipeline: &Pipeline, options: &RunOptions, directory: 
         Some(EngineError::Interrupted) if started.elapsed() > MAX_TIME => Err(CaptureError::TooSlow { seconds: MAX_TIME.as_secs() }),
         Some(EngineError::Interrupted) => Err(CaptureError::TooLarge),
         Some(error) => Err(error.into()),
-        None => Ok(()),
+        None => Ok(outcome.record),
     }
 }
 
-/// The size of the files in a directory.
+/// The size of the files in a directory, and in those of its tables.
 fn size(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum()
+    entries.filter_map(|entry| entry.metadata().ok().map(|found| if found.is_dir() { size(&entry.path()) } else { found.len() })).sum()
 }
 
 /// Reads an output.

@@ -1,11 +1,20 @@
 //! The results of tests, and their output as text.
 
-use crate::diff::{InvalidCell, TableDiff};
+mod markdown;
+
+use crate::diff::{ChangedCell, InvalidCell, TableDiff};
+use crate::table::Row;
+use runi_model::diagnostics::quoted_list;
+use runi_model::text::{number, plural};
 use serde::Serialize;
 use std::fmt;
 
 /// How many differences of each kind are shown.
 const SHOWN: usize = 10;
+/// How many characters of a cell are shown.
+const CELL_LENGTH: usize = 120;
+/// How many of them come before the first difference in a longer cell.
+const CONTEXT: usize = 30;
 
 #[derive(Debug, Serialize)]
 pub struct TestResult {
@@ -57,9 +66,25 @@ impl TestResult {
         matches!(self.outcome, Outcome::Passed | Outcome::Updated)
     }
 
-    /// One line, then the differences.
+    /// Whether it is a golden whose file an update would write.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        self.kind == "golden" && matches!(self.outcome, Outcome::Failed { .. })
+    }
+
+    /// One line, then the first differences.
     #[must_use]
     pub fn to_text(&self) -> String {
+        self.text(SHOWN)
+    }
+
+    /// One line, then all differences.
+    #[must_use]
+    pub fn to_full_text(&self) -> String {
+        self.text(usize::MAX)
+    }
+
+    fn text(&self, shown: usize) -> String {
         let status = match self.outcome {
             Outcome::Passed => "ok",
             Outcome::Updated => "updated",
@@ -73,7 +98,7 @@ impl TestResult {
                 line(&mut out, format_args!("         {message}"));
             }
             Outcome::Failed { differences, quarantined } => {
-                differences.iter().for_each(|(sink, diff)| write_diff(&mut out, sink, diff));
+                differences.iter().for_each(|(sink, diff)| write_diff(&mut out, sink, diff, self.kind == "golden", shown));
                 write_quarantined(&mut out, quarantined);
             }
         }
@@ -81,39 +106,95 @@ impl TestResult {
     }
 }
 
-fn write_diff(out: &mut String, sink: &str, diff: &TableDiff) {
-    line(out, format_args!("         {sink}:"));
-    for column in &diff.missing_columns {
-        line(out, format_args!("           missing column `{column}`"));
+/// A golden is an earlier output, so its cells change from old to new. An example is what its author expects.
+fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, shown: usize) {
+    if let Some(problem) = &diff.problem {
+        line(out, format_args!("         error[{}]: {}: {}", problem.code, problem.place(), problem.message));
+        line(out, format_args!("           help: {}", problem.help));
     }
-    for column in &diff.extra_columns {
-        line(out, format_args!("           unexpected column `{column}`"));
+    line(out, format_args!("         {sink}: {}", headline(diff)));
+    for note in notes(diff, shown) {
+        line(out, format_args!("           {note}"));
     }
-    for InvalidCell { row, column, text, ty } in diff.unreadable.iter().take(SHOWN) {
-        line(out, format_args!("           row {row}, `{column}`: expected `{text}`, which is not a valid {ty}"));
-    }
-    for change in diff.changed.iter().take(SHOWN) {
-        let cells =
-            diff.columns.iter().zip(change.expected.iter().zip(&change.actual)).filter(|(_, (expected, actual))| expected != actual);
-        for (column, (expected, actual)) in cells {
-            line(
-                out,
-                format_args!("           row {}, `{column}`: expected {}, got {}", change.row, cell_text(expected), cell_text(actual)),
-            );
+    let whole = |cells: &Row| row_text(diff.columns.iter().zip(cells));
+    for change in diff.changed.iter().take(shown) {
+        let texts = change.cells.iter().map(|cell| (&cell.column, changed_texts(cell).map(|text| quoted(text.as_deref()))));
+        if is_golden {
+            // Without a key, the first cells that stay the same tell the reader which row it is.
+            let names_row =
+                |name: &String| diff.key.contains(name) || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name);
+            let name = diff.columns.iter().zip(&change.actual).filter(|(column, _)| names_row(column)).take(diff.key.len().max(2));
+            let cells: Vec<String> = texts.map(|(column, [old, new])| format!("{column} {old} → {new}")).collect();
+            line(out, format_args!("           ~ row {} ({}): {}", change.row, row_text(name), cells.join(", ")));
+        } else {
+            for (column, [old, new]) in texts {
+                line(out, format_args!("           row {}, `{column}`: expected {old}, got {new}", change.row));
+            }
         }
     }
-    for (row, cells) in diff.missing.iter().take(SHOWN) {
-        line(out, format_args!("           - row {row}: {}", row_text(&diff.columns, cells)));
+    for (row, cells) in diff.missing.iter().take(shown) {
+        line(out, format_args!("           - row {row}: {}", whole(cells)));
     }
-    for cells in diff.extra.iter().take(SHOWN) {
-        line(out, format_args!("           + {}", row_text(&diff.columns, cells)));
+    for cells in diff.extra.iter().take(shown) {
+        line(out, format_args!("           + {}", whole(cells)));
     }
-    let hidden = [diff.unreadable.len(), diff.changed.len(), diff.missing.len(), diff.extra.len()]
-        .into_iter()
-        .map(|count| count.saturating_sub(SHOWN))
-        .sum::<usize>();
+    for moved in diff.moved.iter().take(shown) {
+        line(out, format_args!("           > row {} is now row {}: {}", moved.row, moved.to, whole(&moved.cells)));
+    }
+    let hidden = hidden_rows(diff, shown);
     if hidden > 0 {
         line(out, format_args!("           … and {hidden} more"));
+    }
+    if let Some(columns) = changed_columns(diff) {
+        line(out, format_args!("           changed columns: {columns}"));
+    }
+}
+
+/// `2 changed, 1 added, 40 unchanged`, and the key.
+fn headline(diff: &TableDiff) -> String {
+    let counts = [
+        (diff.changed.len(), "changed"),
+        (diff.missing.len(), "removed"),
+        (diff.extra.len(), "added"),
+        (diff.moved.len(), "moved"),
+        (diff.unchanged, "unchanged"),
+    ];
+    let mut counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let Some((count, what)) = counts.next() else { return "no rows".to_owned() };
+    let others: String = counts.map(|(count, what)| format!(", {} {what}", number(count as u64))).collect();
+    let key = if diff.key.is_empty() { String::new() } else { format!(" (by {})", quoted_list(&diff.key)) };
+    format!("{} {what}{others}{key}", plural(count as u64, "row"))
+}
+
+/// The differences of columns and types.
+fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
+    let missing = diff.missing_columns.iter().map(|column| format!("missing column `{column}`"));
+    let extra = diff.extra_columns.iter().map(|column| format!("unexpected column `{column}`"));
+    let invalid = |InvalidCell { row, column, text, ty }: &InvalidCell| {
+        format!("row {row}, `{column}`: expected {}, which is not a valid {ty}", quoted(Some(text.as_str())))
+    };
+    missing.chain(extra).chain(diff.unreadable.iter().take(shown).map(invalid)).collect()
+}
+
+fn hidden_rows(diff: &TableDiff, shown: usize) -> usize {
+    [diff.changed.len(), diff.missing.len(), diff.extra.len(), diff.moved.len()].into_iter().map(|count| count.saturating_sub(shown)).sum()
+}
+
+/// The summary by column. One changed row needs none.
+fn changed_columns(diff: &TableDiff) -> Option<String> {
+    let columns = diff.by_column.iter().map(|changed| format!("`{}` in {}", changed.column, plural(changed.rows as u64, "row")));
+    (diff.changed.len() > 1).then(|| columns.collect::<Vec<_>>().join(", "))
+}
+
+impl fmt::Display for QuarantinedRow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = match (&self.source, self.row) {
+            (Some(source), Some(number)) => format!("row {number} of `{source}`"),
+            _ => "a row".to_owned(),
+        };
+        let stage = if self.source.as_ref() == Some(&self.stage) { String::new() } else { format!(" at `{}`", self.stage) };
+        let reasons = self.rules.iter().zip(&self.errors).map(|(rule, error)| format!("{rule} ({error})"));
+        write!(f, "{place}{stage}: {}", reasons.collect::<Vec<_>>().join(", "))
     }
 }
 
@@ -123,13 +204,7 @@ fn write_quarantined(out: &mut String, rows: &[QuarantinedRow]) {
     }
     line(out, format_args!("         quarantined:"));
     for row in rows.iter().take(SHOWN) {
-        let place = match (&row.source, row.row) {
-            (Some(source), Some(number)) => format!("row {number} of `{source}`"),
-            _ => "a row".to_owned(),
-        };
-        let stage = if row.source.as_ref() == Some(&row.stage) { String::new() } else { format!(" at `{}`", row.stage) };
-        let reasons = row.rules.iter().zip(&row.errors).map(|(rule, error)| format!("{rule} ({error})"));
-        line(out, format_args!("           {place}{stage}: {}", reasons.collect::<Vec<_>>().join(", ")));
+        line(out, format_args!("           {row}"));
     }
     if rows.len() > SHOWN {
         line(out, format_args!("           … and {} more", rows.len() - SHOWN));
@@ -141,10 +216,26 @@ fn line(out: &mut String, text: fmt::Arguments<'_>) {
     out.extend([text.to_string().replace('\r', "\\r").replace('\n', "\\n").as_str(), "\n"]);
 }
 
-fn cell_text(cell: &Option<String>) -> String {
-    cell.as_ref().map_or_else(|| "null".to_owned(), |text| format!("`{text}`"))
+/// A cell without its first `skipped` characters, and without its end if it is long.
+fn cell_text(text: &str, skipped: usize) -> String {
+    let start = if skipped > 0 { "…" } else { "" };
+    let rest: String = start.chars().chain(text.chars().skip(skipped)).collect();
+    if rest.chars().count() > CELL_LENGTH { format!("{rest:.CELL_LENGTH$}…") } else { rest }
 }
 
-fn row_text(columns: &[String], cells: &[Option<String>]) -> String {
-    columns.iter().zip(cells).map(|(column, value)| format!("{column}={}", cell_text(value))).collect::<Vec<_>>().join(", ")
+/// The old and the new text. If they are long, they begin shortly before their first difference.
+fn changed_texts(cell: &ChangedCell) -> [Option<String>; 2] {
+    let [old, new] = [&cell.old, &cell.new].map(|text| text.as_deref().unwrap_or_default().chars());
+    let is_long = old.clone().count().max(new.clone().count()) > CELL_LENGTH;
+    let skipped = if is_long { old.zip(new).take_while(|(old, new)| old == new).count().saturating_sub(CONTEXT) } else { 0 };
+    [&cell.old, &cell.new].map(|text| text.as_deref().map(|text| cell_text(text, skipped)))
+}
+
+fn quoted(cell: Option<&str>) -> String {
+    cell.map_or_else(|| "null".to_owned(), |text| format!("`{}`", cell_text(text, 0)))
+}
+
+/// Cells with the names of their columns.
+pub(crate) fn row_text<'a>(cells: impl Iterator<Item = (&'a String, &'a Option<String>)>) -> String {
+    cells.map(|(column, value)| format!("{column}={}", quoted(value.as_deref()))).collect::<Vec<_>>().join(", ")
 }

@@ -3,6 +3,7 @@
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_engine::source::plain;
+use runi_model::text::plural;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -28,8 +29,10 @@ pub struct Table {
 /// A golden that cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
-    #[error("`{path}` does not exist yet; `runi test --update` writes it")]
-    Missing { path: String },
+    #[error("the file does not exist")]
+    Missing,
+    #[error("`{path}`: {FORMATS}")]
+    Format { path: String },
     #[error("cannot {action} `{path}`: {source}")]
     Io {
         /// `read` or `write`.
@@ -37,29 +40,41 @@ pub enum TableError {
         path: String,
         source: std::io::Error,
     },
-    #[error("`{path}`: {message}")]
-    Content { path: String, message: String },
+    #[error("{message}")]
+    Content {
+        /// From 1.
+        line: Option<usize>,
+        message: String,
+    },
+}
+
+fn content(line: usize, message: impl Into<String>) -> TableError {
+    TableError::Content { line: Some(line), message: message.into() }
 }
 
 impl Table {
     /// Reads a golden: `.csv` (with a header; empty cells are null), `.jsonl`, or `.json` (an array of objects, or one object per line).
-    /// `path` is relative to the workspace.
+    /// `path` is relative to the workspace. Also returns the line on which each row starts. An empty file has no columns.
     ///
     /// # Errors
     /// The file cannot be read, or is invalid.
-    pub fn read(workspace: &Path, path: &str) -> Result<Self, TableError> {
-        let content = |message: String| TableError::Content { path: path.to_owned(), message };
-        let read: fn(&str) -> Result<Self, String> = match extension(path) {
+    pub fn read(workspace: &Path, path: &str) -> Result<(Self, Vec<usize>), TableError> {
+        let read = match extension(path) {
             Some("csv") => Self::from_csv,
             Some("json" | "jsonl" | "ndjson") => Self::from_json,
-            _ => return Err(content(FORMATS.to_owned())),
+            _ => return Err(TableError::Format { path: path.to_owned() }),
         };
         let bytes = runi_state::read_file(workspace, path, MAX_BYTES).map_err(|source| match source.kind() {
-            ErrorKind::NotFound => TableError::Missing { path: path.to_owned() },
+            ErrorKind::NotFound => TableError::Missing,
             _ => TableError::Io { action: "read", path: path.to_owned(), source },
         })?;
-        let text = String::from_utf8(bytes).map_err(|_| content("it is not UTF-8".to_owned()))?;
-        read(&text).map_err(content)
+        let text = std::str::from_utf8(&bytes)
+            .map_err(|error| content(bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count(), "the text is not UTF-8"))?;
+        let read = read(text.strip_prefix('\u{feff}').unwrap_or(text));
+        match text.lines().position(|line| line.starts_with("<<<<<<< ")) {
+            Some(at) if read.is_err() => Err(content(at + 1, "a merge has left its conflict markers")),
+            _ => read,
+        }
     }
 
     /// Writes a golden in the format of its extension. `path` is relative to the workspace.
@@ -71,32 +86,48 @@ impl Table {
             Some("csv") => self.to_csv(""),
             Some("json") => self.to_json(),
             Some("jsonl" | "ndjson") => self.json_lines("").into_iter().map(|line| line + "\n").collect(),
-            _ => return Err(TableError::Content { path: path.to_owned(), message: FORMATS.to_owned() }),
+            _ => return Err(TableError::Format { path: path.to_owned() }),
         };
         let written = runi_state::path_without_links(workspace, path).and_then(|path| runi_state::write_file(&path, text.as_bytes()));
         written.map_err(|source| TableError::Io { action: "write", path: path.to_owned(), source })
     }
 
-    fn from_csv(text: &str) -> Result<Self, String> {
-        let mut records = csv_records(text.strip_prefix('\u{feff}').unwrap_or(text))?.into_iter();
-        let header = records.next().ok_or("the file is empty")?;
+    fn from_csv(text: &str) -> Result<(Self, Vec<usize>), TableError> {
+        let mut records = csv_records(text)?.into_iter();
+        let Some((line, header)) = records.next() else { return Ok(Default::default()) };
         let columns: Vec<String> = header.into_iter().map(|(cell, _)| cell).collect();
-        if let Some((_, duplicate)) = columns.iter().enumerate().find(|(at, name)| columns.iter().take(*at).any(|before| before == *name)) {
-            return Err(format!("duplicate column `{duplicate}`"));
+        let mut seen = BTreeSet::new();
+        if let Some(duplicate) = columns.iter().find(|name| !seen.insert(*name)) {
+            return Err(content(line, format!("duplicate column `{duplicate}`")));
         }
-        let mut rows = Vec::new();
-        for (number, record) in records.enumerate() {
+        let (mut rows, mut lines) = (Vec::new(), Vec::new());
+        for (line, record) in records {
             if record.len() != columns.len() {
-                return Err(format!("row {} has {} cells, but the header has {}", number + 1, record.len(), columns.len()));
+                return Err(content(
+                    line,
+                    format!("the row has {}, but the header has {}", plural(record.len() as u64, "cell"), columns.len()),
+                ));
             }
             rows.push(record.into_iter().map(|(cell, quoted)| if cell.is_empty() && !quoted { None } else { Some(cell) }).collect());
+            lines.push(line);
         }
-        Ok(Self { columns, rows, unquoted: BTreeSet::new() })
+        Ok((Self { columns, rows, unquoted: BTreeSet::new() }, lines))
     }
 
-    fn from_json(text: &str) -> Result<Self, String> {
+    fn from_json(text: &str) -> Result<(Self, Vec<usize>), TableError> {
         let mut table = Self::default();
-        let records = plain::json_records(text.strip_prefix('\u{feff}').unwrap_or(text))?;
+        let lines = json_lines_of_rows(text);
+        let records = plain::json_records(text).map_err(|message| {
+            // The reader counts objects, but people look for a line.
+            let object = message.strip_prefix("object ").and_then(|rest| rest.split_once(": "));
+            match object.and_then(|(number, rest)| Some((lines.get(number.parse::<usize>().ok()?.checked_sub(1)?)?, rest))) {
+                Some((line, rest)) => content(*line, format!("the row {rest}")),
+                None => TableError::Content {
+                    line: serde_json::from_str::<serde::de::IgnoredAny>(text).err().map(|error| error.line()),
+                    message: format!("the file {message}"),
+                },
+            }
+        })?;
         for (key, _) in records.iter().flatten() {
             if !table.columns.contains(key) {
                 table.columns.push(key.clone());
@@ -106,7 +137,7 @@ impl Table {
             let mut take = |column: &String| record.iter_mut().find(|(key, _)| key == column).and_then(|(_, cell)| cell.take());
             table.rows.push(table.columns.iter().map(&mut take).collect());
         }
-        Ok(table)
+        Ok((table, lines))
     }
 
     /// CSV with the text `null` for null. Cells with that text are quoted.
@@ -184,13 +215,43 @@ pub(crate) fn texts(column: &ArrayRef) -> Result<Row, String> {
     })
 }
 
-/// Splits CSV into records of cells, each with whether it was quoted.
-fn csv_records(text: &str) -> Result<Vec<Vec<(String, bool)>>, String> {
-    let mut records = Vec::new();
+/// The line on which each item of a JSON array starts, or each line of JSON lines that is not empty.
+fn json_lines_of_rows(text: &str) -> Vec<usize> {
+    if !text.trim_start().starts_with('[') {
+        return text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()).map(|(_, number)| number).collect();
+    }
+    let (mut lines, mut line, mut depth) = (Vec::new(), 1, 0_usize);
+    let (mut is_text, mut is_escaped, mut is_next) = (false, false, true);
+    for byte in text.bytes() {
+        if depth == 1 && is_next && !byte.is_ascii_whitespace() && byte != b']' {
+            lines.push(line);
+            is_next = false;
+        }
+        match byte {
+            b'\n' => line += 1,
+            _ if is_escaped => is_escaped = false,
+            b'"' => is_text = !is_text,
+            _ if is_text => is_escaped = byte == b'\\',
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            b',' if depth == 1 => is_next = true,
+            _ => {}
+        }
+    }
+    lines
+}
+
+/// The line on which a record starts, and its cells, each with whether it was quoted.
+type CsvRecord = (usize, Vec<(String, bool)>);
+
+fn csv_records(text: &str) -> Result<Vec<CsvRecord>, TableError> {
+    let mut records: Vec<CsvRecord> = Vec::new();
     let mut record: Vec<(String, bool)> = Vec::new();
     let (mut cell, mut quoted, mut inside) = (String::new(), false, false);
+    let (mut line, mut start) = (1, 1);
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
+        line += usize::from(c == '\n');
         match c {
             '"' if inside && chars.peek() == Some(&'"') => {
                 chars.next();
@@ -202,22 +263,23 @@ fn csv_records(text: &str) -> Result<Vec<Vec<(String, bool)>>, String> {
             '\r' if !inside && chars.peek() == Some(&'\n') => {}
             '\n' if !inside => {
                 // An empty line is skipped, but in a table with one column it is a null.
-                let one = records.first().is_some_and(|header: &Vec<(String, bool)>| header.len() == 1);
+                let one = records.first().is_some_and(|(_, header)| header.len() == 1);
+                let start = std::mem::replace(&mut start, line);
                 if record.is_empty() && cell.is_empty() && !quoted && !one {
                     continue;
                 }
                 record.push((std::mem::take(&mut cell), std::mem::take(&mut quoted)));
-                records.push(std::mem::take(&mut record));
+                records.push((start, std::mem::take(&mut record)));
             }
             other => cell.push(other),
         }
     }
     if inside {
-        return Err("a quoted cell is never closed".to_owned());
+        return Err(content(start, "a quoted cell is never closed"));
     }
     if !record.is_empty() || !cell.is_empty() || quoted {
         record.push((cell, quoted));
-        records.push(record);
+        records.push((start, record));
     }
     Ok(records)
 }
@@ -241,7 +303,7 @@ mod tests {
         for table in [wide, narrow] {
             for name in ["t.csv", "t.json", "t.jsonl"] {
                 table.write(dir.path(), name).unwrap();
-                let read = Table::read(dir.path(), name).unwrap();
+                let (read, _) = Table::read(dir.path(), name).unwrap();
                 assert_eq!((read.columns, read.rows), (table.columns.clone(), table.rows.clone()), "{name}");
             }
         }

@@ -12,7 +12,9 @@ use runi_model::diagnostic::render::{escape_github_property, escape_github_text}
 use runi_test::report::TestResult;
 use std::fmt::Write as _;
 
-/// How many lines about a failed test the comment has.
+/// How much of the comment the tables of failed tests may take.
+const DETAILS_BYTES: usize = 20_000;
+/// How many lines it has about a failed test whose table does not fit.
 const FIRST_DIFFERENCES: usize = 3;
 /// How many lines of a plan it has. With the longest diff, GitHub still accepts it.
 const PLAN_LINES: usize = 30;
@@ -56,15 +58,24 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
         .map(|problem| (format!("{} {}", problem.code, path_and_line(&problem.place, &source)), problem.message.clone()))
         .collect();
     if !errors.is_empty() {
-        failures.push(Failure { headline: format!("check failed: {}", plural(errors.len() as u64, "error")), items: errors });
+        failures.push(Failure {
+            headline: format!("check failed: {}", plural(errors.len() as u64, "error")),
+            details: String::new(),
+            items: errors,
+        });
     }
-    let failed: Vec<(String, String)> = tests
-        .iter()
-        .filter(|test| !test.is_ok())
-        .map(|test| (test.place.clone(), format!("{} {} failed: {}", test.kind, test.name, first_differences(test))))
-        .collect();
+    let failed: Vec<&TestResult> = tests.iter().filter(|test| !test.is_ok()).collect();
+    let (mut details, mut items) = (String::new(), Vec::new());
+    for test in &failed {
+        let markdown = test.to_markdown();
+        if details.len() + markdown.len() <= DETAILS_BYTES {
+            let _ = writeln!(details, "{markdown}");
+        } else {
+            items.push((test.place.clone(), format!("{} {} failed: {:.200}", test.kind, test.name, first_differences(test))));
+        }
+    }
     if !failed.is_empty() {
-        failures.push(Failure { headline: format!("{} failed", plural(failed.len() as u64, "test")), items: failed });
+        failures.push(Failure { headline: format!("{} failed", plural(failed.len() as u64, "test")), details, items });
     }
     failures
 }

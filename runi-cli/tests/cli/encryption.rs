@@ -137,7 +137,7 @@ fn goldens_of_encrypted_values_are_stable() {
     space.write("features/customers.dsl", feature + "  @golden(input=\"golden/in.csv\", output=\"golden/out.jsonl\")\n");
     space.write("golden/in.csv", "id,email,salary\n1,made-up@example.com,1\n");
     space.write("golden/out.jsonl", "");
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     assert!(space.text("golden/out.jsonl").contains("enc1."));
     space.runi(&["test"]).exits(0).stderr_has(&["1 passed"]);
 }

@@ -56,20 +56,20 @@ fn a_golden_contains_all_columns() {
     let failed = space.runi(&["test"]).exits(1);
     failed.stdout_has(&["unexpected column `day`", "unexpected column `total`"]);
 
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     let written = space.text("golden/sales.jsonl");
     assert_eq!(
         written,
         "{\"id\": 1, \"price\": \"2.00\", \"day\": \"2026-01-05\", \"total\": \"4.00\"}\n{\"id\": 2, \"price\": null, \"day\": null, \"total\": null}\n"
     );
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 passed"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 passed"]);
 
     // Missing columns are differences, too. An unreadable golden is replaced.
     space.replace("features/sales.dsl", "    @do   total = price * 2\n", "    @do   drop day\n");
     space.runi(&["test"]).exits(1).stdout_has(&["missing column `day`", "missing column `total`"]);
     space.write("golden/sales.jsonl", "<<<<<<< HEAD\n");
     space.runi(&["test"]).exits(1).stdout_has(&["golden/sales.jsonl"]);
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     assert_eq!(space.text("golden/sales.jsonl"), "{\"id\": 1, \"price\": \"2.00\"}\n{\"id\": 2, \"price\": null}\n");
 }
 
@@ -84,7 +84,7 @@ fn a_golden_can_be_empty() {
             if format == "csv" { "id,price,day\n9,,\n" } else { "{\"id\": 9, \"price\": null, \"day\": null}\n" },
         );
         space.runi(&["test"]).exits(1).stdout_has(&["- row 1: "]);
-        space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+        space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
         space.runi(&["test"]).exits(0).stderr_has(&["1 passed"]);
         space.replace("features/sales.dsl", "id > 99", "id > 1");
         space.runi(&["test"]).exits(1).stdout_has(&["+ id=`2`"]);
@@ -98,8 +98,8 @@ fn timestamps_with_a_zone_match_their_golden() {
     let space = space(&contract, &FEATURE.replace("name=sales_out)\n", &format!("name=sales_out)\n{golden}")));
     space.write("data/sales.csv", "id,price,at\n1,2.00,2026-07-01T12:00:00\n");
     space.write("golden/sales.csv", "id,price,at,total\n1,2,2026-07-01T12:00:00Z,4\n");
-    space.runi(&["test"]).exits(1).stdout_has(&["`at`: expected `2026-07-01T12:00:00Z`, got `2026-07-01T10:00:00Z`"]);
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test"]).exits(1).stdout_has(&["at `2026-07-01T12:00:00Z` → `2026-07-01T10:00:00Z`"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     assert!(space.text("golden/sales.csv").contains("2026-07-01T10:00:00Z"));
     space.runi(&["test"]).exits(0);
 }
@@ -174,7 +174,7 @@ fn a_quarantine_sink_needs_no_expected_rows() {
     let space = space(CONTRACT, &format!("{feature}{example}"));
     space.write("data/sales.csv", "id,price,day\nx,2.00,2026-01-05\n");
     space.write("golden/bad.jsonl", "");
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 passed", "1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 passed", "1 updated"]);
     assert!(!space.text("golden/bad.jsonl").contains("run_id"));
     space.runi(&["test"]).exits(0).stderr_has(&["2 passed"]);
 }

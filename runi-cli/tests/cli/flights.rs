@@ -180,7 +180,7 @@ fn a_golden_reports_differences_and_can_be_updated() {
     failed.stdout_has(&["golden/flights.flown.jsonl", &row, "dep_delay", "77"]);
     assert_eq!(space.text(golden), broken.join("\n") + "\n", "a failed test changes nothing");
 
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     space.runi(&["test"]).exits(0).stderr_has(&["8 passed, 0 failed"]);
     assert!(!space.text(golden).contains("77,\"arr_minute"));
 }

@@ -27,6 +27,7 @@ mod flights;
 mod formats;
 mod gate;
 mod generate;
+mod goldens;
 mod help;
 mod init_from;
 mod intervals;

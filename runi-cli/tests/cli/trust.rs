@@ -197,10 +197,10 @@ fn written_files_have_normal_permissions() {
     assert_eq!(mode("features/copy.dsl"), 0o640);
 
     space.replace("features/copy.dsl", "on=invalid)\n", "on=invalid)\n\n  @golden(output=\"golden/rows.csv\")\n");
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     assert_eq!(mode("golden/rows.csv"), mode("plain"));
     fs::set_permissions(space.path("golden/rows.csv"), fs::Permissions::from_mode(0o640)).unwrap();
     space.write("data/rows.csv", "id,name\n2,b\n");
-    space.runi(&["test", "--update"]).exits(0).stderr_has(&["1 updated"]);
+    space.runi(&["test", "--update", "--yes"]).exits(0).stderr_has(&["1 updated"]);
     assert_eq!(mode("golden/rows.csv"), 0o640);
 }

@@ -8,6 +8,7 @@
 //! body          guards, actions and promises of a step
 //! sinks         delivery
 //! verification  thresholds, assertions, alerts, goldens, examples
+//! golden_mode   whether a golden has become weaker
 //! privacy       sensitive columns, from the plans of both versions
 //! interface     signatures of reusable steps
 //! sql           whether two SQL texts are equivalent
@@ -22,6 +23,7 @@ mod arguments;
 mod body;
 mod column_order;
 mod compiled;
+mod golden_mode;
 mod interface;
 mod matching;
 mod new_columns;

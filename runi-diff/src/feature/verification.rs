@@ -1,7 +1,7 @@
 //! Compares thresholds, assertions, alerts, goldens and examples of a scenario.
 
 use super::arguments::{changed_arguments, named_arguments};
-use super::{Comparison, shorten};
+use super::{Comparison, golden_mode, shorten};
 use runi_lang::ast::{Examples, Golden, Scenario, Table, TitledSql};
 use runi_model::compatibility::rules::{V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025};
 use runi_model::diagnostic::TextRange;
@@ -127,7 +127,7 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
     let mut added: Vec<&Golden> = new.iter().collect();
     let mut unmatched = Vec::new();
     for golden in old {
-        match added.iter().position(|other| named_arguments(&other.args) == named_arguments(&golden.args)) {
+        match added.iter().position(|other| golden_mode::arguments(other) == golden_mode::arguments(golden)) {
             Some(at) => {
                 added.remove(at);
             }
@@ -140,8 +140,9 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
         match same_output.or_else(|| added.iter().position(|other| sink.is_some() && other.args.text("sink") == sink)) {
             Some(at) => {
                 let changed = added.remove(at);
-                let changes = changed_arguments(&named_arguments(&golden.args), &named_arguments(&changed.args));
-                let message = format!("the golden `{}` changed: {changes}", changed.output.value);
+                let (before, after) = (golden_mode::arguments(golden), golden_mode::arguments(changed));
+                let verb = if golden_mode::is_weaker(&before, &after) { "became weaker" } else { "changed" };
+                let message = format!("the golden `{}` {verb}: {}", changed.output.value, changed_arguments(&before, &after));
                 cx.report(&V020, "", message, Some(golden.range), Some(changed.range));
             }
             None => {

@@ -3,17 +3,15 @@
 //! The first line is an HTML comment that identifies the workspace, so that a bot can find and update its own comment. Names and messages
 //! come from untrusted files. So everything is escaped, and nobody is mentioned by accident.
 
-mod escape;
-
 use super::{
     DecisionCounts, Headline, Location, Locator, by_severity, describe_evidence, headline, plural, sample_position, subject, version_change,
 };
 use crate::finding::{Decision, Finding, Hit};
 use crate::report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
-use escape::{code, text};
 use runi_model::compatibility::rules::X006;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostic::render::{repository_path, uri};
+use runi_model::markdown::{code, text};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -45,7 +43,9 @@ pub struct Markdown {
 pub struct Failure {
     /// Part of the comment's headline: `check failed: 3 errors`.
     pub headline: String,
-    /// The location and the message of each error.
+    /// Markdown about the first errors. It is escaped already.
+    pub details: String,
+    /// The location and the message of each other error.
     pub items: Vec<(String, String)>,
 }
 
@@ -129,6 +129,7 @@ impl Comment<'_> {
         let mut out = String::new();
         for failure in &self.options.failures {
             let _ = writeln!(out, "\n#### {}\n", capitalized(&failure.headline));
+            out.push_str(&failure.details);
             for (place, message) in failure.items.iter().take(MAX_ROWS) {
                 let _ = writeln!(out, "- {}: {}", code(place), text(message));
             }

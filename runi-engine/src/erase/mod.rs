@@ -175,8 +175,7 @@ fn subject<'a>(contracts: &BTreeMap<&str, &'a Contract>, request: &Request) -> R
 
 fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
     let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
-    let goldens: Vec<String> =
-        goldens.flat_map(|golden| golden.inputs.iter().map(|(_, path)| path).chain([&golden.output])).cloned().collect();
+    let goldens: Vec<String> = goldens.flat_map(|golden| golden.files()).cloned().collect();
     let sinks = pipelines.iter().flat_map(|pipeline| &pipeline.sinks).filter(|sink| sink.route != Route::Invalid);
     let outputs = sinks.map(|sink| sink.location.of_all_intervals().path);
     let unrelated: Vec<String> = outputs.filter(|path| places.iter().all(|place| place.report.path != *path)).collect();

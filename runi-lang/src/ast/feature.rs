@@ -246,6 +246,11 @@ pub struct Golden {
     pub range: TextRange,
 }
 
+impl Golden {
+    /// The arguments that say how rows are compared.
+    pub const MODES: [&'static str; 5] = ["order", "key", "columns", "ignore", "tolerance"];
+}
+
 /// An `Examples:` block: input tables, `become`, output tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Examples {

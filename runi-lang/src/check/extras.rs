@@ -3,6 +3,7 @@
 use super::api::{EndpointFacts, GoldenInput, RequirementKind};
 use super::choices::Choices;
 use super::column::{TracedColumn, find, names, schema};
+use super::golden_mode;
 use super::interval::of_tests;
 use super::labeled::RAW_RECORD;
 use super::location::{check_writable, normalize_path};
@@ -12,7 +13,7 @@ use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
 use runi_model::diagnostics::names::{bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view};
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
-use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, NodeId, QualityNode, Route, scheme};
+use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, QualityNode, Route, scheme};
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, SqlErrorKind};
 use runi_model::types::DataType;
@@ -126,7 +127,8 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     }
     for arg in &golden.args.items {
         let Some(name) = &arg.name else { continue };
-        if !matches!(name.value.as_str(), "input" | "output" | "of" | "sink") {
+        let is_setting = (name.value == "before" || Golden::MODES.contains(&name.value.as_str())) && !sources.contains(&name.value);
+        if !is_setting && !matches!(name.value.as_str(), "input" | "output" | "of" | "sink") {
             files.push((name.clone(), Spanned::new(arg.value.value.as_str().to_owned(), arg.value.range)));
         }
     }
@@ -150,7 +152,7 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
         Some(sink) => {
             let name = sink.value.as_str();
             let known = sinks.names();
-            if name != "invalid" && !known.iter().any(|known| known == name) {
+            if name != "invalid" && name != METRICS && !known.iter().any(|known| known == name) {
                 ctx.emit(unknown_sink(ctx.place(sink.range), name, &known));
             }
             name.to_owned()
@@ -162,7 +164,9 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     };
     check_golden_leak(checker, golden, sinks, &sink, &inputs);
     add_golden_rows(checker, sinks, &sink, &inputs, &output);
-    (ctx.error_count() == errors_before).then(|| GoldenNode { inputs, output, sink, origin: checker.origin(golden.range) })
+    let mode = golden_mode::mode(checker, golden, sinks, &sink);
+    let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
+    (ctx.error_count() == errors_before).then(|| GoldenNode { inputs, output, sink, before, mode, origin: checker.origin(golden.range) })
 }
 
 /// Reports a golden that would store something about sensitive values of real rows, also if it is masked: the cells of a sink, or raw records
@@ -176,7 +180,7 @@ fn check_golden_leak(
 ) {
     // Each column that shows something, with the source that it comes from.
     let mut shown: Vec<(String, String)> = Vec::new();
-    if sink == "invalid" {
+    if sink == "invalid" || sinks.sinks.iter().any(|other| other.name == sink && other.rows.is_quarantine) {
         let raw = checker.views.iter().filter(|view| view.is_source && view.cols.iter().any(TracedColumn::is_sensitive));
         shown.extend(raw.filter(|_| checker.keeps_raw_records()).map(|view| (RAW_RECORD.to_owned(), view.name.clone())));
     } else if let Some(sink) = sinks.sinks.iter().find(|other| other.name == sink) {
@@ -215,9 +219,13 @@ fn check_golden_leak(
     }
 }
 
-/// What chose the rows of a sink, or of `invalid`.
-fn rows_of<'c>(checker: &'c ScenarioChecker<'_, '_>, sinks: &'c CheckedSinks, sink: &str) -> &'c Choices {
-    sinks.sinks.iter().find(|other| other.name == sink).map_or(&checker.quarantined, |sink| &sink.choices)
+/// What chose the rows of a sink or of `invalid`, or those that the metrics count.
+fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) -> Choices {
+    match sinks.sinks.iter().find(|other| other.name == sink) {
+        Some(sink) => sink.choices.clone(),
+        None if sink == METRICS => golden_mode::counted_rows(checker, sinks),
+        None => checker.quarantined.clone(),
+    }
 }
 
 /// Adds what the rows of a golden show. Sources with a file in `inputs` have no real rows.
@@ -227,7 +235,7 @@ fn add_golden_rows(checker: &ScenarioChecker<'_, '_>, sinks: &mut CheckedSinks, 
     if sources.all(|source| is_made_up(&source.name)) {
         return;
     }
-    let rows = rows_of(checker, sinks, sink).clone();
+    let rows = rows_of(checker, sinks, sink);
     sinks.choices.add_fields(&rows, &|field| !is_made_up(&field.view), golden);
 }
 

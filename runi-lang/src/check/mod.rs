@@ -26,6 +26,7 @@
 //! choices           rows that sensitive values chose, and the sinks that show them
 //! release           what steps compute from sensitive values and let go
 //! extras            thresholds, assertions, alerts, goldens, examples, names in prose
+//! golden_mode       how a golden is compared, and the rows of its table before the run
 //!
 //! reusable          a reusable step in its own file
 //! contract          a contract on its own
@@ -59,6 +60,7 @@ mod file_set;
 mod flow;
 mod generalise;
 pub(crate) mod glob;
+mod golden_mode;
 mod inline;
 mod interval;
 mod labeled;

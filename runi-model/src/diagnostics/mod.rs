@@ -23,6 +23,7 @@ pub mod artifacts;
 pub mod cluster;
 pub mod contracts;
 pub mod git;
+pub mod goldens;
 pub mod history;
 pub mod interop;
 pub mod names;
@@ -50,6 +51,7 @@ const GROUPS: &[&[&Code]] = &[
     workspace::ALL,
     run::ALL,
     git::ALL,
+    goldens::ALL,
     history::ALL,
     interop::ALL,
     artifacts::ALL,

@@ -4,6 +4,7 @@
 //! files except the data.
 
 mod during;
+mod golden;
 mod location;
 mod partitions;
 mod resources;
@@ -11,6 +12,7 @@ mod sink;
 mod table_name;
 mod write_mode;
 
+pub use golden::{GoldenMode, GoldenNode, METRICS, Tolerance};
 pub use location::{
     CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password,
     is_bucket, is_default_argument, path_in_place, scheme,
@@ -414,17 +416,6 @@ pub struct AlertNode {
     pub on: AlertEvent,
     /// A path, to which JSON lines are appended, or an http(s) address, to which JSON is posted.
     pub target: String,
-    pub origin: Origin,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GoldenNode {
-    /// Sources with test rows, as `(view name, path)`.
-    pub inputs: Vec<(String, String)>,
-    /// The path of the expected rows.
-    pub output: String,
-    /// The sink's name, or `invalid`.
-    pub sink: String,
     pub origin: Origin,
 }
 

@@ -1,5 +1,7 @@
 //! `runi test`: runs goldens and examples.
 
+mod update;
+
 use crate::artifact;
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
@@ -12,6 +14,7 @@ use runi_test::report::{Outcome, TestResult};
 use runi_test::suite::{Selection, Suite};
 use std::path::PathBuf;
 use std::time::Instant;
+use update::UpdateArgs;
 
 #[derive(Debug, Args)]
 #[command(
@@ -22,14 +25,13 @@ pub(crate) struct TestArgs {
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     /// Test a verified artifact instead of the workspace: DIR, DIR:VERSION or DIR@sha256:DIGEST
-    #[arg(long, value_name = "ARTIFACT", conflicts_with = "update")]
+    #[arg(long, value_name = "ARTIFACT", conflicts_with_all = ["update", "review"])]
     pub artifact: Option<Reference>,
     /// File with `[keys]` and `[policy]` for the artifact (default: Runi.toml of the workspace)
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,
-    /// Overwrite goldens with the actual output
-    #[arg(long)]
-    pub update: bool,
+    #[command(flatten)]
+    pub goldens: UpdateArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
@@ -37,13 +39,14 @@ pub(crate) struct TestArgs {
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let start = Instant::now();
+    args.goldens.check()?;
     let json = args.format == DataFormat::Json;
     let results = match &args.artifact {
         Some(reference) => match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
             Ok(artifact) => test_artifact(&artifact, &args.names, json, global, shell)?,
             Err(exit) => return Ok(exit),
         },
-        None => test_workspace(&args.names, args.update, None, json, global, shell)?,
+        None => test_workspace(&args.names, args.goldens, None, json, global, shell)?,
     };
     let results = match results {
         Ok(results) => results,
@@ -63,6 +66,9 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
     let updated = if updated > 0 { format!(", {updated} updated") } else { String::new() };
     let tone = if failed == 0 { Tone::Good } else { Tone::Bad };
     shell.status(tone, "Tested", &format!("{passed} passed, {failed} failed{updated} in {}", elapsed(start)));
+    if args.artifact.is_none() {
+        args.goldens.hint(&results, &args.names, shell);
+    }
     Ok(if failed == 0 { Exit::Ok } else { Exit::Problems })
 }
 
@@ -77,12 +83,12 @@ pub(super) fn test_artifact(
     let directory = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     artifact::unpack(artifact, directory.path())?;
     let global = Global { directory: Some(directory.path().to_owned()), ..global.clone() };
-    test_workspace(names, false, Some(artifact), json, &global, shell)
+    test_workspace(names, UpdateArgs::default(), Some(artifact), json, &global, shell)
 }
 
 fn test_workspace(
     names: &[String],
-    update: bool,
+    goldens: UpdateArgs,
     artifact: Option<&Artifact>,
     json: bool,
     global: &Global,
@@ -95,7 +101,9 @@ fn test_workspace(
     if let Some(artifact) = artifact {
         artifact::use_plan(artifact, &workspace, &mut pipelines)?;
     }
-    let selection = Selection::select(&workspace, names, update)?;
+    let selection = Selection::select(&workspace, names, false)?;
     let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*workspace::engine(), root: &workspace::root(global)? };
-    Ok(Ok(suite.run(&selection)))
+    let mut results = suite.run(&selection);
+    goldens.update(&suite, &selection, &mut results, shell)?;
+    Ok(Ok(results))
 }

@@ -89,7 +89,7 @@ family! {
 
     /// The test now checks something else. Runi cannot tell whether the old case is still covered, so compare the old and the new
     /// files.
-    V020 "golden-changed": Review, Compatible, "a golden has another input, output or sink, or other rows",
+    V020 "golden-changed": Review, Compatible, "a golden has another input, output, sink or mode, or other rows",
         bump: Patch;
 
     /// One more case is documented and tested. The rows of a run do not change. Examples show reviewers the purpose of a change in

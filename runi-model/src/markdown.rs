@@ -1,7 +1,8 @@
 //! Escapes untrusted text for Markdown.
 
 /// Any text as a code span on one line, also inside of a table. Mentions and links have no effect in it.
-pub(super) fn code(content: &str) -> String {
+#[must_use]
+pub fn code(content: &str) -> String {
     let flat: String = content.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let flat = flat.replace('|', "\\|");
     let longest = flat.split(|c| c != '`').map(str::len).max().unwrap_or_default();
@@ -11,7 +12,8 @@ pub(super) fn code(content: &str) -> String {
 }
 
 /// Prose on one line. Code spans are kept, and all other Markdown and HTML is escaped.
-pub(super) fn text(content: &str) -> String {
+#[must_use]
+pub fn text(content: &str) -> String {
     let mut out = String::with_capacity(content.len());
     for (index, part) in content.split('`').enumerate() {
         let closed = content.matches('`').count().is_multiple_of(2);

@@ -1,0 +1,141 @@
+//! `before=`: lets a sink write to a temporary table that has rows already.
+//!
+//! The table is a Delta table, whatever the sink's own type is, so the engine applies the write mode as it does in a real run.
+
+use super::Problem;
+use crate::capture::CaptureError;
+use crate::diff::{Scope, compare};
+use crate::limits::{read_output, run_limited};
+use crate::table::{Row, Table, TableError};
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use runi_engine::error::EngineError;
+use runi_engine::run::RunOptions;
+use runi_engine::sql::types::to_arrow_schema;
+use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::diagnostics::goldens::BAD_BEFORE;
+use runi_model::ir::{ContractBinding, Csv, Format, Location, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::schema::{Column, Schema};
+use std::path::Path;
+use std::sync::Arc;
+
+const NULL: &str = "\\N";
+const HELP: &str = "write the rows of `before=` as the table stores them";
+
+/// The rows that the target of a sink has before the run.
+#[derive(Debug)]
+pub(crate) struct Before {
+    /// As the scenario declares it.
+    sink: SinkNode,
+    /// With the columns of the sink.
+    rows: Table,
+}
+
+fn schema(sink: &SinkNode) -> Schema {
+    let columns = sink.columns.iter().map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: column.nullable });
+    Schema { columns: columns.collect() }
+}
+
+fn location(directory: &Path, name: &str, format: Format) -> Location {
+    Location::new(directory.join(name).to_string_lossy().replace('\\', "/"), format)
+}
+
+impl Before {
+    /// # Errors
+    /// The file cannot be read, or the table could not have its rows.
+    pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, String> {
+        let refuse = |line: Option<usize>, message: String| Problem::new(&BAD_BEFORE, path, line, message, HELP).to_string();
+        let (table, lines) = Table::read(root, path).map_err(|error| match error {
+            TableError::Content { line, message } => refuse(line, message),
+            other => refuse(None, other.to_string()),
+        })?;
+        let line = |row: usize| lines.get(row).copied();
+        let arrow_schema = to_arrow_schema(&schema(sink));
+        let diff = compare(&table, &arrow_schema, &[], Scope::ExpectedColumns)?;
+        if let Some(name) = diff.missing_columns.first() {
+            return Err(refuse(super::line_of_column(&table, &lines, path, name), format!("`{}` has no column `{name}`", sink.name)));
+        }
+        if let Some(cell) = diff.unreadable.first() {
+            return Err(refuse(line(cell.row - 1), cell.to_string()));
+        }
+        let given: Vec<Option<usize>> =
+            sink.columns.iter().map(|column| table.columns.iter().position(|name| *name == column.name)).collect();
+        let complete = |row: &Row| -> Row { given.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
+        let columns = sink.columns.iter().map(|column| column.name.clone()).collect();
+        let rows = Table { columns, rows: table.rows.iter().map(complete).collect(), ..Table::default() };
+        for (at, row) in rows.rows.iter().enumerate() {
+            if let Some((column, _)) = sink.columns.iter().zip(row).find(|(column, cell)| !column.nullable && cell.is_none()) {
+                return Err(refuse(line(at), format!("`{}` has no value, but the table requires one", column.name)));
+            }
+        }
+        // A table that only appends can have a key twice, and so can one that replaces rows by other columns.
+        let (by, key) = (sink.mode.key(), super::key_of(sink));
+        if !by.is_empty()
+            && by.iter().all(|name| key.contains(name))
+            && let Some((at, cells)) = super::repeated_key(&rows, &arrow_schema, &key)?
+        {
+            return Err(refuse(line(at), format!("an earlier row also has the key {cells}")));
+        }
+        Ok(Self { sink: sink.clone(), rows })
+    }
+
+    /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that `previous` sources read them.
+    pub(crate) fn prepare(&self, pipeline: &mut Pipeline, previous: &[NodeId], directory: &Path) -> Result<(), CaptureError> {
+        let file = location(directory, "before.csv", Format::Csv(Csv { nulls: vec![NULL.to_owned()], ..Csv::default() }));
+        std::fs::write(&file.path, self.rows.to_csv(NULL)).map_err(EngineError::io("write", Path::new(&file.path)))?;
+        for node in pipeline.nodes.iter_mut().filter(|node| previous.contains(&node.id)) {
+            if let NodeKind::Source(source) = &mut node.kind {
+                source.location = file.clone();
+            }
+        }
+        if let Some(sink) = pipeline.sinks.iter_mut().find(|sink| sink.name == self.sink.name && self.sink.mode.keeps_rows()) {
+            sink.location = location(directory, "table", Format::Delta);
+            sink.mode = self.sink.mode.clone();
+            sink.deletion_vectors = false;
+            self.copy(file, sink.location.clone(), directory)?;
+        }
+        Ok(())
+    }
+
+    /// The sources that read what the sink had before the run.
+    pub(crate) fn readers<'p>(&self, pipeline: &'p Pipeline) -> impl Iterator<Item = &'p Node> {
+        let path = self.sink.location.path.clone();
+        pipeline
+            .nodes
+            .iter()
+            .filter(move |node| matches!(&node.kind, NodeKind::Source(source) if source.previous && source.location.path == path))
+    }
+
+    /// All rows of the table after the run.
+    pub(crate) fn rows_after(&self, table: &Location, directory: &Path) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
+        let file = location(directory, "after.arrow", Format::Arrow);
+        self.copy(table.clone(), file.clone(), directory)?;
+        read_output(Path::new(&file.path))
+    }
+
+    /// Copies rows with the columns of the sink. They are masked already, so the rules of its contract do not apply to them.
+    fn copy(&self, from: Location, to: Location, directory: &Path) -> Result<(), CaptureError> {
+        let fields = self.sink.columns.iter().map(|column| Field::new(column.name.clone(), column.ty.clone())).collect();
+        let contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new("Before") };
+        let (schema, origin) = (contract.schema(), self.sink.origin.clone());
+        let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
+        let kind = NodeKind::Source(SourceNode { location: from, contract, only_new: false, since: None, previous: false });
+        let name = "before".to_owned();
+        let source = Node { id: NodeId(0), name, schema, kind, contract: None, sensitive: Vec::new(), origin: origin.clone() };
+        let mut sink = SinkNode {
+            input: source.id,
+            route: Route::All,
+            location: to,
+            mode: WriteMode::OVERWRITE,
+            contract: None,
+            partition: Vec::new(),
+            metadata: false,
+            deletion_vectors: false,
+            ..self.sink.clone()
+        };
+        sink.columns.iter_mut().for_each(|column| (column.mask, column.category) = (None, None));
+        let pipeline = Pipeline { nodes: vec![source], sinks: vec![sink], ..Pipeline::new("before", origin, "") };
+        let options = RunOptions { workers: Some(1), recorded: false, ..RunOptions::new(directory) };
+        run_limited(&pipeline, &options, directory).map(|_| ())
+    }
+}

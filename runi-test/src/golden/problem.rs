@@ -1,0 +1,35 @@
+//! What is wrong with a file that a golden names.
+
+use runi_model::diagnostic::Code;
+use serde::Serialize;
+use std::fmt;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    pub code: &'static str,
+    /// Relative to the workspace.
+    pub file: String,
+    /// The line in the file, from 1.
+    pub line: Option<usize>,
+    pub message: String,
+    pub help: &'static str,
+}
+
+impl Problem {
+    pub(crate) fn new(code: &Code, file: &str, line: Option<usize>, message: impl Into<String>, help: &'static str) -> Self {
+        Self { code: code.id, file: file.to_owned(), line, message: message.into(), help }
+    }
+
+    /// `path` or `path:line`.
+    #[must_use]
+    pub fn place(&self) -> String {
+        self.line.map_or_else(|| self.file.clone(), |line| format!("{}:{line}", self.file))
+    }
+}
+
+/// One line, for a test that cannot run.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: `{}`: {}; {}", self.code, self.place(), self.message, self.help)
+    }
+}

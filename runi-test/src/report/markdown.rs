@@ -1,0 +1,88 @@
+//! The result of a test as Markdown, for a pull request. Names and cells may come from an untrusted author, so all of them are escaped.
+
+use super::{Outcome, SHOWN, TestResult, cell_text, changed_columns, changed_texts, headline, hidden_rows, notes};
+use crate::diff::TableDiff;
+use crate::table::Row;
+use runi_model::markdown::{code, text};
+
+/// A wider table cannot be read in a comment.
+const MAX_COLUMNS: usize = 8;
+
+impl TestResult {
+    /// A line with the result, then a table of the differences. Ends with a line break.
+    #[must_use]
+    pub fn to_markdown(&self) -> String {
+        let mark = if self.is_ok() { "✅" } else { "❌" };
+        let mut parts = vec![format!("{mark} **{}** {} ({})", self.kind, code(&self.name), code(&self.place))];
+        match &self.outcome {
+            Outcome::Failed { differences, quarantined } => {
+                differences.iter().for_each(|(sink, diff)| add_diff(&mut parts, sink, diff));
+                if !quarantined.is_empty() {
+                    let rows: Vec<String> = quarantined.iter().take(SHOWN).map(|row| format!("- {}", prose(&row.to_string()))).collect();
+                    parts.extend([format!("Quarantined: {}", quarantined.len()), rows.join("\n")]);
+                }
+            }
+            Outcome::Broken { message } => parts.push(format!("It cannot run: {}", prose(message))),
+            Outcome::Passed | Outcome::Updated => {}
+        }
+        parts.join("\n\n") + "\n"
+    }
+}
+
+/// A message with cells or names in it. One backtick in them would move the rest out of its code span, where an address becomes a link.
+fn prose(message: &str) -> String {
+    text(&format!("{message:.500}")).replace("://", ":\u{200b}//").replace("www.", "www\u{200b}.")
+}
+
+fn add_diff(parts: &mut Vec<String>, sink: &str, diff: &TableDiff) {
+    if let Some(problem) = &diff.problem {
+        parts.push(format!("**{}** {}: {}. Help: {}.", problem.code, code(&problem.place()), prose(&problem.message), text(problem.help)));
+    }
+    parts.push(format!("{}: {}", code(sink), prose(&headline(diff))));
+    let notes: Vec<String> = notes(diff, SHOWN).iter().take(2 * SHOWN).map(|note| format!("- {}", prose(note))).collect();
+    let hidden = hidden_rows(diff, SHOWN);
+    let more = if hidden > 0 { format!("… and {hidden} more") } else { String::new() };
+    let columns = changed_columns(diff).map(|columns| format!("Changed columns: {}", prose(&columns))).unwrap_or_default();
+    parts.extend([notes.join("\n"), table(diff), more, columns].into_iter().filter(|part| !part.is_empty()));
+}
+
+fn cell(value: Option<&str>) -> String {
+    match value {
+        None => "*null*".to_owned(),
+        Some("") => "*empty*".to_owned(),
+        Some(value) => code(&cell_text(value, 0)),
+    }
+}
+
+/// Empty if no row differs.
+fn table(diff: &TableDiff) -> String {
+    // The key and the changed columns get their place first.
+    let is_changed = |name: &String| diff.by_column.iter().any(|changed| changed.column == *name);
+    let mut shown: Vec<usize> = (0..diff.columns.len()).collect();
+    shown.sort_by_key(|at| (!diff.key.contains(&diff.columns[*at]), !is_changed(&diff.columns[*at])));
+    shown.truncate(MAX_COLUMNS);
+    shown.sort_unstable();
+    let line = |change: &str, row: String, cells: Vec<String>| format!("| {change} | {row} | {} |", cells.join(" | "));
+    let plain = |row: &Row| -> Vec<String> { shown.iter().map(|at| cell(row[*at].as_deref())).collect() };
+    let mut lines = Vec::new();
+    for changed in diff.changed.iter().take(SHOWN) {
+        let one = |at: &usize| match changed.cells.iter().find(|cell| cell.column == diff.columns[*at]) {
+            Some(found) => {
+                let [old, new] = changed_texts(found).map(|value| cell(value.as_deref()));
+                format!("{old} → **{new}**")
+            }
+            None => cell(changed.actual[*at].as_deref()),
+        };
+        lines.push(line("changed", changed.row.to_string(), shown.iter().map(one).collect()));
+    }
+    lines.extend(diff.missing.iter().take(SHOWN).map(|(row, cells)| line("removed", row.to_string(), plain(cells))));
+    lines.extend(diff.extra.iter().take(SHOWN).map(|cells| line("added", String::new(), plain(cells))));
+    lines.extend(diff.moved.iter().take(SHOWN).map(|moved| line("moved", format!("{} → {}", moved.row, moved.to), plain(&moved.cells))));
+    if lines.is_empty() || shown.is_empty() {
+        return String::new();
+    }
+    let header = line("", "row".to_owned(), shown.iter().map(|at| cell(Some(diff.columns[*at].as_str()))).collect());
+    let rest = diff.columns.len() - shown.len();
+    let rest = if rest > 0 { format!("\n\nColumns that are not shown: {rest}") } else { String::new() };
+    format!("{header}\n|{}\n{}{rest}", "---|".repeat(shown.len() + 2), lines.join("\n"))
+}
