@@ -12,5 +12,6 @@ mod golden;
 mod limits;
 pub mod report;
 pub mod suite;
+pub mod synth;
 pub mod table;
 pub mod view;

@@ -55,6 +55,7 @@ mod secret;
 mod secure;
 mod show;
 mod sign;
+mod synth;
 mod table;
 mod test;
 mod token;
@@ -90,6 +91,8 @@ pub(crate) enum Command {
     Show(show::ShowArgs),
     /// Run goldens and examples
     Test(test::TestArgs),
+    /// Generate rows that keep a contract
+    Synth(synth::SynthArgs),
     /// Show how a scenario will run
     Compile(compile::CompileArgs),
     /// Show the changes between two versions, what they break, and who is affected
@@ -229,6 +232,7 @@ impl Command {
             Self::Promote(args) => promote::exec(args, global, shell),
             Self::Show(args) => show::exec(args, global, shell),
             Self::Test(args) => test::exec(args, global, shell),
+            Self::Synth(args) => synth::exec(args, global, shell),
             Self::Compile(args) => compile::exec(args, global, shell),
             Self::Diff(args) => diff::exec(args, global, shell),
             Self::Ci(args) => ci::exec(args, global, shell),

@@ -55,6 +55,7 @@ mod since;
 mod source_reads;
 mod strangers;
 mod support;
+mod synth;
 mod tables;
 mod telemetry;
 mod trades;

@@ -96,15 +96,19 @@ fn luhn_number(text: &str) -> bool {
 
 /// The Luhn algorithm. The last digit is the check digit.
 fn luhn(digits: impl DoubleEndedIterator<Item = u8>) -> bool {
-    let sum: u32 = digits
+    luhn_sum(digits).is_multiple_of(10)
+}
+
+/// The sum of the Luhn algorithm over the numbers 0 to 9.
+pub fn luhn_sum(digits: impl DoubleEndedIterator<Item = u8>) -> u32 {
+    digits
         .rev()
         .enumerate()
         .map(|(at, digit)| match (at % 2, u32::from(digit)) {
             (0, digit) => digit,
             (_, digit) => digit * 2 / 10 + digit * 2 % 10,
         })
-        .sum();
-    sum.is_multiple_of(10)
+        .sum()
 }
 
 /// The value of a letter or digit in ISO 7064 and in ISINs: digits are themselves, `A` is 10.
@@ -112,8 +116,8 @@ fn value(byte: u8) -> u8 {
     if byte.is_ascii_digit() { byte - b'0' } else { byte - b'A' + 10 }
 }
 
-/// ISO 7064 mod 97-10 over letters and digits.
-fn mod97(bytes: impl Iterator<Item = u8>) -> u32 {
+/// ISO 7064 mod 97-10 over capital letters and digits.
+pub fn mod97(bytes: impl Iterator<Item = u8>) -> u32 {
     bytes.fold(0, |rest, byte| {
         let value = u32::from(value(byte));
         (rest * if value < 10 { 10 } else { 100 } + value) % 97

@@ -24,7 +24,8 @@ mod verdicts;
 
 pub use bounds::Bounds;
 pub use compile::ContractRules;
-pub use format::FORMATS;
+pub use format::{FORMATS, luhn_sum, mod97};
+pub use iso_codes::{COUNTRIES, CURRENCIES};
 pub(crate) use text::without_nulls;
 pub use verdicts::{RuleMask, Verdicts};
 

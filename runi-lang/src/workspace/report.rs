@@ -152,6 +152,14 @@ fn key(diagnostic: &Diagnostic) -> (&str, Offsets, &str, &str) {
 
 type Offsets = Option<(u32, u32)>;
 
+impl Workspace {
+    /// Replaces the items in the places of a diagnostic with their ranges.
+    #[must_use]
+    pub fn resolve(&self, diagnostic: Diagnostic) -> Diagnostic {
+        Places { workspace: self, models: FxHashMap::default() }.resolve(diagnostic)
+    }
+}
+
 /// Resolves items to ranges.
 struct Places<'w> {
     workspace: &'w Workspace,

@@ -33,6 +33,7 @@ pub mod security;
 pub mod sinks;
 mod suggest;
 pub mod syntax;
+pub mod synth;
 pub mod types;
 pub mod workspace;
 
@@ -57,6 +58,7 @@ const GROUPS: &[&[&Code]] = &[
     artifacts::ALL,
     security::ALL,
     cluster::ALL,
+    synth::ALL,
 ];
 
 /// All codes, ordered by number.

@@ -4,7 +4,6 @@
 //! a generated value never fails a rule of its field.
 
 mod ordered;
-mod pattern;
 mod text;
 
 use crate::table::Table;

@@ -1,29 +1,13 @@
 //! Generates candidates for numbers, dates, times and timestamps.
 
 use super::to_texts;
-use arrow::array::{ArrayRef, Decimal128Array, Float64Array, Int32Array, Int64Array};
+use crate::synth::scale::{Scale, from_integers, scale};
+use arrow::array::{ArrayRef, Float64Array};
 use arrow::compute::cast;
-use arrow::datatypes::DataType as ArrowType;
 use runi_engine::rules::Bounds;
 use runi_engine::sql::types::to_arrow;
 use runi_model::contract::Field;
-use runi_model::types::{DataType, TimeUnit};
 use std::sync::Arc;
-
-/// 0001-01-01 and 9999-12-31, in days since 1970-01-01.
-const DAYS: (i128, i128) = (-719_162, 2_932_896);
-/// 2020-01-01, in days since 1970-01-01.
-const FIRST_DAY: i128 = 18_262;
-
-/// The values of a type as integers: for example days, or cents for `decimal(10, 2)`.
-struct Scale {
-    least: i128,
-    most: i128,
-    /// The first value to use, chosen to be readable.
-    start: i128,
-    /// The distance between values.
-    step: i128,
-}
 
 /// Up to `wanted` evenly spaced values within the field's range.
 ///
@@ -44,51 +28,8 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, St
         Some(Bounds::Whole { lo, hi }) => (lo, hi),
         _ => (i128::MIN, i128::MAX),
     };
-    let values = spread(&scale, lo, hi, wanted);
-    if field.ty.is_integer() {
-        return Ok(values.into_iter().map(|value| value.to_string()).collect());
-    }
-    let narrow = || values.iter().filter_map(|value| i64::try_from(*value).ok());
-    let array: ArrayRef = match &ty {
-        ArrowType::Decimal128(precision, scale) => {
-            let decimals = Decimal128Array::from(values).with_precision_and_scale(*precision, *scale);
-            return to_texts(&(Arc::new(decimals.map_err(|error| error.to_string())?) as ArrayRef));
-        }
-        ArrowType::Date32 => Arc::new(Int32Array::from_iter_values(narrow().filter_map(|value| i32::try_from(value).ok()))),
-        _ => Arc::new(Int64Array::from_iter_values(narrow())),
-    };
-    to_texts(&cast(&array, &ty).map_err(|error| error.to_string())?)
-}
-
-/// `None` for floats.
-fn scale(ty: &DataType) -> Option<Scale> {
-    if let Some((least, most)) = ty.integer_bounds() {
-        return Some(Scale { least, most, start: 1, step: 1 });
-    }
-    Some(match ty {
-        DataType::Decimal { precision, scale } => {
-            let ten = |power: u32| 10_i128.checked_pow(power).unwrap_or(i128::MAX);
-            let (most, one) = (ten(u32::from(*precision)) - 1, ten(u32::try_from(*scale).unwrap_or(0)));
-            Scale { least: -most, most, start: one, step: one }
-        }
-        DataType::Date => Scale { least: DAYS.0, most: DAYS.1, start: FIRST_DAY, step: 1 },
-        DataType::Time => {
-            let second = 1_000_000;
-            Scale { least: 0, most: 86_400 * second - 1, start: 43_200 * second, step: second }
-        }
-        DataType::Timestamp { unit, .. } => {
-            let second: i128 = match unit {
-                TimeUnit::Second => 1,
-                TimeUnit::Millisecond => 1_000,
-                TimeUnit::Microsecond => 1_000_000,
-                TimeUnit::Nanosecond => 1_000_000_000,
-            };
-            let day = 86_400 * second;
-            let (least, most) = (DAYS.0 * day, (DAYS.1 + 1) * day - 1);
-            Scale { least: least.max(i64::MIN.into()), most: most.min(i64::MAX.into()), start: FIRST_DAY * day, step: second }
-        }
-        _ => return None,
-    })
+    let values = spread(&scale, lo, hi, wanted).into_iter().map(Some);
+    to_texts(&from_integers(values, &ty).map_err(|error| error.to_string())?)
 }
 
 /// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too small for `scale.step`, the step is 1.

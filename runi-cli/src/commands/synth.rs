@@ -1,0 +1,182 @@
+//! `runi synth`: writes synthetic rows for a contract.
+
+use super::contract;
+use crate::cli::{DiagnosticFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::render::diagnostic;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::Args;
+use runi_engine::sink::{Claims, FormatWriter, SinkSpec};
+use runi_engine::source::SourceSpec;
+use runi_lang::workspace::{Report, Workspace};
+use runi_model::ir::{Location, WriteMode};
+use runi_test::synth::{Generator, LOCALES, Locale, Options, Profile, SynthError, Violations};
+use serde_json::json;
+use std::path::Path;
+use std::sync::Arc;
+
+/// More rows than any disk holds. The limit keeps sums of row numbers from overflowing.
+const MAX_ROWS: u64 = 1 << 40;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The same seed gives the same rows, and files of different contracts that join.\n\nExamples:\n  runi synth OrderRaw --rows 1000 --seed 7 --out orders.parquet\n  runi synth OrderRaw --locale de-DE --violations --out orders.csv\n  runi synth OrderRaw --like data/orders.csv --out orders.jsonl"
+)]
+pub(crate) struct SynthArgs {
+    /// Contract that the rows keep
+    #[arg(value_name = "CONTRACT")]
+    pub contract: String,
+    /// File to write: .csv, .tsv, .jsonl, .parquet or .arrow
+    #[arg(long, value_name = "FILE")]
+    pub out: String,
+    /// Number of rows
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(..=MAX_ROWS))]
+    pub rows: u64,
+    /// Number that decides all values
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub seed: u64,
+    /// Country of names, addresses and accounts: en-US, en-GB, de-DE, fr-FR or pt-BR
+    #[arg(long, value_name = "LOCALE", default_value = "en-US", value_parser = locale)]
+    pub locale: &'static Locale,
+    /// Number of rows of a contract that references lead to (default: 100); can be repeated
+    #[arg(long, value_name = "CONTRACT=N", value_parser = rows_of)]
+    pub rows_of: Vec<(String, u64)>,
+    /// Let each of the last rows break one rule, and print which as JSON
+    #[arg(long)]
+    pub violations: bool,
+    /// Real data whose distributions the rows follow; can be repeated for contracts that references lead to
+    #[arg(long, value_name = "[CONTRACT=]FILE")]
+    pub like: Vec<String>,
+}
+
+fn locale(text: &str) -> Result<&'static Locale, String> {
+    let found = LOCALES.iter().find(|locale| locale.name.eq_ignore_ascii_case(&text.replace('_', "-")));
+    found.ok_or_else(|| format!("expected one of {}", LOCALES.iter().map(|locale| locale.name).collect::<Vec<_>>().join(", ")))
+}
+
+fn rows_of(text: &str) -> Result<(String, u64), String> {
+    let parsed = text.split_once('=').and_then(|(name, rows)| Some((name.to_owned(), rows.parse().ok()?)));
+    parsed
+        .filter(|(_, rows)| (1..=MAX_ROWS).contains(rows))
+        .ok_or_else(|| "expected a contract and its rows, such as `Customer=500`".to_owned())
+}
+
+pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (workspace, mut report) = workspace::check(global)?;
+    for name in std::iter::once(&args.contract).chain(args.rows_of.iter().map(|(name, _)| name)) {
+        contract::select(&workspace, &report, Some(name))?;
+    }
+    report.diagnostics.retain(|diagnostic| diagnostic.place.path.ends_with(".contract"));
+    if report.has_errors() {
+        workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
+        return Ok(workspace::exit_code(&report, false));
+    }
+    match generate(args, global, &workspace, &report, shell) {
+        Ok(()) => Ok(Exit::Ok),
+        Err(Failure::Command(error)) => Err(error),
+        Err(Failure::Synth(SynthError::Engine(error))) => Err(error.into()),
+        Err(Failure::Synth(SynthError::Contract(problem))) => {
+            diagnostic::print(&[workspace.resolve(*problem)], &|path| workspace.text(path).map(|text| text.to_string()), shell);
+            Ok(Exit::Problems)
+        }
+    }
+}
+
+enum Failure {
+    Command(CommandError),
+    Synth(SynthError),
+}
+
+impl From<CommandError> for Failure {
+    fn from(error: CommandError) -> Self {
+        Self::Command(error)
+    }
+}
+
+impl From<SynthError> for Failure {
+    fn from(error: SynthError) -> Self {
+        Self::Synth(error)
+    }
+}
+
+fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &Report, shell: &Shell) -> Result<(), Failure> {
+    let out = global.directory().join(&args.out);
+    let location = Location::from_path(&*args.out).filter(|location| !location.format.is_table()).ok_or_else(|| {
+        CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
+            .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
+    })?;
+    let (contracts, root) = (workspace.contracts(), workspace::root(global)?);
+    let mut options =
+        Options { locale: args.locale, rows_of: args.rows_of.iter().cloned().collect(), ..Options::new(args.rows, args.seed) };
+    for like in &args.like {
+        // A path can have an `=` too.
+        let named = like.split_once('=').filter(|(name, _)| contracts.iter().any(|entry| entry.binding.contract.name == *name));
+        let (name, file) = named.unwrap_or((&args.contract, like));
+        if out.canonicalize().is_ok_and(|out| global.directory().join(file).canonicalize().is_ok_and(|real| real == out)) {
+            return Err(CommandError::usage(format!("`--out` would replace the real data in `{file}`"))
+                .hint("write to another file")
+                .into());
+        }
+        let location = workspace::data_location(global, file, None)?;
+        let source = SourceSpec { name: file, location: &location, contract: None, root: &root, read_before: None, needed: &[], key: None };
+        for entry in contract::select(workspace, report, Some(name))? {
+            options
+                .like
+                .insert(name.to_owned(), Profile::learn(&entry.binding.contract, &workspace::connectors(workspace, &root), &source)?);
+        }
+    }
+    let generator = Generator::new(&args.contract, &contracts, &options)?;
+    let violations = args.violations.then(|| generator.violations()).transpose()?;
+    write(&generator, args, violations.as_ref(), &location, &out)?;
+
+    shell.status(Tone::Good, "Wrote", &format!("{} to {}", plural(args.rows, "row"), args.out));
+    for (target, rows) in generator.targets() {
+        shell.status(Tone::Good, "Joins", &format!("`{target}` with `--seed {}` and at least {}", args.seed, plural(rows, "row")));
+    }
+    if let Some(Violations { expected, unbroken, .. }) = &violations {
+        if !unbroken.is_empty() {
+            shell.status(Tone::Warn, "Unbroken", &format!("no row breaks only {}", unbroken.join(", or only ")));
+        }
+        shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
+    }
+    Ok(())
+}
+
+/// The file appears when it is complete.
+fn write(
+    generator: &Generator<'_>,
+    args: &SynthArgs,
+    violations: Option<&Violations>,
+    location: &Location,
+    out: &Path,
+) -> Result<(), Failure> {
+    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(folder).map_err(CommandError::io("create", folder))?;
+    // Unlike the usual temporary file, this one has the permissions of any new file.
+    let staged = tempfile::Builder::new().prefix(".synth").make_in(folder, |path| std::fs::File::create_new(path));
+    let (file, staged) = staged.map_err(CommandError::io("create", out))?.into_parts();
+    let spec = SinkSpec {
+        name: &args.contract,
+        location,
+        mode: &WriteMode::Append,
+        renamed: Vec::new(),
+        key_is_unique: false,
+        partition: &[],
+        deletion_vectors: false,
+        again: false,
+        root: folder,
+        schema: generator.schema(),
+        run_id: "",
+        metadata: Vec::new(),
+        key: None,
+        interrupt: Arc::default(),
+        claims: Claims::default(),
+    };
+    let mut writer = FormatWriter::new(&spec, out, file).map_err(CommandError::from)?;
+    let last = violations.map(|violations| &violations.rows);
+    generator.stream(args.rows - last.map_or(0, |rows| rows.num_rows() as u64), |batch| writer.write(batch))?;
+    last.map_or(Ok(()), |rows| writer.write(rows)).and_then(|()| writer.finish()).map_err(CommandError::from)?;
+    Ok(staged.persist(out).map_err(|error| CommandError::io("write", out)(error.error))?)
+}

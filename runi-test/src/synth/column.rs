@@ -1,0 +1,153 @@
+//! Generates the values of one field, which keep all rules that are only about this field.
+
+use super::domain::{Domain, Pick};
+use super::judge::{Judge, replace, until_valid};
+use super::keys::Distinct;
+use super::like::{Hint, Learned};
+use super::numbers::Numbers;
+use super::random::{below, derive};
+use super::{Failure, Result};
+use arrow::array::{Array, ArrayRef, UInt64Array};
+use arrow::compute::{cast, take};
+use arrow::datatypes::DataType;
+use std::sync::Arc;
+
+/// One value in this many is null, if the field allows it.
+const NULLS: u64 = 20;
+/// After this many attempts, unusual values are tried too.
+const USUAL_ATTEMPTS: u64 = 16;
+
+/// A cell that needs a value.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cell {
+    pub row: u64,
+    /// How often rules over several fields have rejected the row.
+    pub attempt: u64,
+    /// Which boundary value it gets, if there are that many.
+    pub edge: Option<u64>,
+}
+
+impl Cell {
+    pub(super) fn first(row: u64) -> Self {
+        Self { row, attempt: 0, edge: Some(row) }
+    }
+}
+
+pub(super) enum Source {
+    Own(Domain),
+    /// The values of another field in the first `rows` rows of its contract. A key may use `most` of them.
+    Reference {
+        target: Box<Column>,
+        rows: u64,
+        most: u64,
+    },
+}
+
+pub(super) struct Column {
+    pub contract: String,
+    pub name: String,
+    pub ty: DataType,
+    pub seed: u64,
+    pub source: Source,
+    pub judge: Judge,
+    /// Whether the values of the source need no check.
+    pub is_exact: bool,
+    pub nullable: bool,
+    /// The valid boundary values.
+    pub edges: ArrayRef,
+    /// Set if the field tells the rows of a key apart.
+    pub distinct: Option<Distinct>,
+    /// Whether rules over several fields must not change the values, because others rely on them.
+    pub is_pinned: bool,
+    pub learned: Option<Learned>,
+}
+
+impl Column {
+    pub(super) fn stuck(&self, row: u64) -> Failure {
+        Failure::Stuck { contract: self.contract.clone(), fields: vec![self.name.clone()], row }
+    }
+
+    pub(super) fn numbers(&self) -> Option<&Numbers> {
+        if let Source::Own(Domain::Numbers(numbers)) = &self.source { Some(numbers) } else { None }
+    }
+
+    /// How many different values [`Pick::Nth`] has. Some of them may be invalid.
+    pub(super) fn count(&self) -> u64 {
+        match &self.source {
+            Source::Own(domain) => domain.count(),
+            Source::Reference { most, .. } => *most,
+        }
+    }
+
+    /// For each value, whether it is valid, and no real one.
+    pub(super) fn accepts(&self, values: &ArrayRef) -> Result<Vec<bool>> {
+        let mut valid = self.judge.accepts(&[Arc::clone(values)])?;
+        self.reject_real(values, &mut valid)?;
+        Ok(valid)
+    }
+
+    pub(super) fn reject_real(&self, values: &ArrayRef, valid: &mut [bool]) -> Result<()> {
+        self.learned.as_ref().map_or(Ok(()), |learned| learned.reject_real(values, valid))
+    }
+
+    /// Values that nobody has checked.
+    pub(super) fn pick(&self, picks: &[Pick]) -> Result<ArrayRef> {
+        match &self.source {
+            Source::Own(domain) => domain.values(picks, &self.ty, self.seed),
+            Source::Reference { target, rows, .. } => {
+                let row = |pick: &Pick| match *pick {
+                    Pick::Null | Pick::Number(_) => None,
+                    Pick::Any(hash) | Pick::Unusual(hash) => Some(below(hash, *rows)),
+                    Pick::Nth(row) => Some(row),
+                };
+                let cells: Vec<Cell> = picks.iter().map(|pick| Cell::first(row(pick).unwrap_or(0))).collect();
+                let present: UInt64Array = picks.iter().zip(0..).map(|(pick, at)| row(pick).map(|_| at)).collect();
+                Ok(cast(&take(&target.values(&cells)?, &present, None)?, &self.ty)?)
+            }
+        }
+    }
+
+    pub(super) fn values(&self, cells: &[Cell]) -> Result<ArrayRef> {
+        if let Some(distinct) = &self.distinct {
+            return self.pick(&cells.iter().map(|cell| Pick::Nth(distinct.number(*cell))).collect::<Vec<_>>());
+        }
+        let drawn = until_valid(cells, |cells, attempt| {
+            let values = self.draw(cells, attempt)?;
+            let valid = self.accepts(&values)?;
+            Ok((vec![values], valid))
+        })?;
+        let values = drawn.map_err(|cell| self.stuck(cell.row))?.pop().ok_or_else(|| self.stuck(0))?;
+        let edges = self.edges.len() as u64;
+        replace(values, &self.edges, |at| cells[at].edge.filter(|edge| *edge < edges).map(|edge| edge as usize))
+    }
+
+    fn draw(&self, cells: &[Cell], attempt: u64) -> Result<ArrayRef> {
+        let is_usual = |cell: &Cell| cell.attempt + attempt < USUAL_ATTEMPTS;
+        let hint = |cell: &Cell| self.learned.as_ref().filter(|_| is_usual(cell)).map(|learned| learned.hint(*cell, attempt));
+        let pick = |cell: &Cell| {
+            let of_cell = derive(derive(self.seed, cell.row), cell.attempt);
+            let mut hash = derive(of_cell, attempt + 1);
+            match (hint(cell), self.numbers()) {
+                (Some(Hint::Null), _) if self.nullable => return Pick::Null,
+                (Some(Hint::Between(span)), Some(numbers)) => return Pick::Number(numbers.between(span, hash)),
+                (Some(Hint::Same(value)), _) => hash = derive(derive(!self.seed, value), attempt),
+                // Another attempt must not make null more frequent.
+                (None, _) if self.nullable && self.learned.is_none() && below(of_cell, NULLS) == 0 => return Pick::Null,
+                _ => {}
+            }
+            match &self.source {
+                // No row refers to a later one. So files with equally many rows join, and a reference to the own contract is a tree.
+                Source::Reference { rows, .. } if is_usual(cell) => Pick::Nth(below(hash, (cell.row + 1).min(*rows))),
+                _ if is_usual(cell) || hash.is_multiple_of(2) => Pick::Any(hash),
+                _ => Pick::Unusual(hash),
+            }
+        };
+        let values = self.pick(&cells.iter().map(pick).collect::<Vec<_>>())?;
+        match (&self.learned, &self.source) {
+            (Some(learned), Source::Own(_)) => {
+                replace(values, learned.sample(), |at| if let Some(Hint::Copy(row)) = hint(&cells[at]) { Some(row) } else { None })
+            }
+            _ => Ok(values),
+        }
+    }
+}

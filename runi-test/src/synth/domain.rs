@@ -1,0 +1,186 @@
+//! The values of a type, and how a column is made of them.
+
+use super::locale::Locale;
+use super::numbers::Numbers;
+use super::random::{below, derive, index, shuffle, starting_with};
+use super::scale::from_integers;
+use super::text::Texts;
+use super::{Failure, Result};
+use arrow::array::{
+    ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray, StringViewBuilder, StructArray, UInt64Array,
+    new_null_array,
+};
+use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::compute::take;
+use arrow::datatypes::DataType as ArrowType;
+use runi_model::contract::Field;
+use runi_model::types::DataType;
+use std::sync::Arc;
+
+/// The most items of a list or a map.
+const MAX_ITEMS: u64 = 3;
+
+/// Which value a cell gets.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Pick {
+    Null,
+    /// A usual value, for a hash.
+    Any(u64),
+    /// A value that may be unusual, for a hash.
+    Unusual(u64),
+    /// Different numbers below [`Domain::count`] give different values.
+    Nth(u64),
+    /// This value of [`Numbers`].
+    Number(i128),
+}
+
+pub(super) enum Domain {
+    Numbers(Box<Numbers>),
+    /// With the boundary values.
+    Texts(Texts, Vec<String>),
+    OneOf(ArrayRef),
+    Bytes,
+    List(Box<Domain>),
+    Struct(Vec<Domain>),
+    Map(Box<Domain>, Box<Domain>),
+}
+
+impl Domain {
+    /// The values of a type without rules. The name tells what they mean.
+    pub(super) fn of_type(name: &str, ty: &DataType, locale: &Locale) -> Result<Self> {
+        let part = |name: &str, ty: &DataType| Self::of_type(name, ty, locale);
+        let field = Field::new(name, ty.clone());
+        let domain = match ty {
+            DataType::Boolean => Some(Self::OneOf(Arc::new(BooleanArray::from(vec![false, true])))),
+            DataType::Enum(values) => Some(Self::OneOf(Arc::new(StringViewArray::from_iter_values(values)))),
+            DataType::String => Texts::ways(&field, &[], locale).into_iter().next().map(|texts| Self::Texts(texts, Vec::new())),
+            DataType::Binary => Some(Self::Bytes),
+            DataType::List(item) => Some(Self::List(Box::new(part(name, item)?))),
+            DataType::Struct(parts) => Some(Self::Struct(parts.iter().map(|(name, ty)| part(name, ty)).collect::<Result<_>>()?)),
+            DataType::Map(key, value) => Some(Self::Map(Box::new(part("", key)?), Box::new(part(name, value)?))),
+            DataType::Interval | DataType::Null | DataType::Unknown => None,
+            _ => Numbers::new(&field, (i128::MIN, i128::MAX))?.map(|numbers| Self::Numbers(Box::new(numbers))),
+        };
+        domain.ok_or_else(|| Failure::internal(format!("`{name}` has the type {ty}, which has no values")))
+    }
+
+    /// How many different values [`Pick::Nth`] has.
+    pub(super) fn count(&self) -> u64 {
+        match self {
+            Self::Numbers(numbers) => numbers.count(),
+            Self::Texts(texts, _) => texts.count(),
+            Self::OneOf(values) => values.len() as u64,
+            Self::Bytes => 1 << 62,
+            Self::List(part) | Self::Map(part, _) => part.count(),
+            Self::Struct(parts) => parts.iter().map(Self::count).max().unwrap_or(1),
+        }
+    }
+
+    /// The boundary values.
+    pub(super) fn edges(&self, ty: &ArrowType) -> Result<ArrayRef> {
+        Ok(match self {
+            Self::Numbers(numbers) => from_integers(numbers.edges().into_iter().map(Some), ty)?,
+            Self::Texts(_, edges) => Arc::new(StringViewArray::from_iter_values(edges)),
+            Self::OneOf(values) => Arc::clone(values),
+            Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
+            // The hash 0 gives no items.
+            Self::List(_) | Self::Map(..) | Self::Struct(_) => self.values(&[Pick::Any(0)], ty, 0)?,
+        })
+    }
+
+    /// `seed` orders the values of [`Pick::Nth`].
+    pub(super) fn values(&self, picks: &[Pick], ty: &ArrowType, seed: u64) -> Result<ArrayRef> {
+        let nulls = || Some(picks.iter().map(|pick| !matches!(pick, Pick::Null)).collect::<NullBuffer>());
+        Ok(match (self, ty) {
+            (Self::Numbers(numbers), _) => {
+                let value = |pick: &Pick| match *pick {
+                    Pick::Null => None,
+                    Pick::Any(hash) => Some(numbers.any(hash)),
+                    Pick::Unusual(hash) => Some(numbers.unusual(hash)),
+                    Pick::Nth(number) => Some(numbers.nth(number, seed)),
+                    Pick::Number(value) => Some(value),
+                };
+                from_integers(picks.iter().map(value), ty)?
+            }
+            (Self::Texts(texts, edges), _) => {
+                let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
+                for pick in picks {
+                    match *pick {
+                        Pick::Null | Pick::Number(_) => column.append_null(),
+                        Pick::Nth(number) => column.append_value(starting_with(edges, number, |number| texts.nth(number, seed))),
+                        Pick::Unusual(hash) => column.append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed)),
+                        Pick::Any(hash) => {
+                            text.clear();
+                            texts.any(hash, &mut text);
+                            column.append_value(&text);
+                        }
+                    }
+                }
+                Arc::new(column.finish())
+            }
+            (Self::OneOf(values), _) => {
+                let at = |pick: &Pick| match *pick {
+                    Pick::Null | Pick::Number(_) => None,
+                    Pick::Any(hash) | Pick::Unusual(hash) => Some(index(hash, values.len()) as u64),
+                    Pick::Nth(number) => Some(number),
+                };
+                take(values, &picks.iter().map(at).collect::<UInt64Array>(), None)?
+            }
+            (Self::Bytes, _) => {
+                let bytes = |pick: &Pick| match *pick {
+                    Pick::Null | Pick::Number(_) => None,
+                    Pick::Any(hash) | Pick::Unusual(hash) => Some(hash.to_be_bytes()),
+                    Pick::Nth(number) => Some(shuffle(number, u64::MAX, seed).to_be_bytes()),
+                };
+                Arc::new(picks.iter().map(bytes).collect::<BinaryViewArray>())
+            }
+            (Self::Struct(parts), ArrowType::Struct(fields)) if !parts.is_empty() => {
+                let columns = parts.iter().zip(fields).zip(0..).map(|((domain, field), at)| {
+                    let picks: Vec<Pick> = picks.iter().map(|pick| domain.part(*pick, at)).collect();
+                    domain.values(&picks, field.data_type(), seed)
+                });
+                Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, nulls())?)
+            }
+            (Self::List(item), ArrowType::List(field)) => {
+                let (offsets, items) = items(picks, MAX_ITEMS, |pick, at| item.part(pick, at));
+                Arc::new(ListArray::try_new(Arc::clone(field), offsets, item.values(&items, field.data_type(), seed)?, nulls())?)
+            }
+            (Self::Map(key, value), ArrowType::Map(field, _)) => {
+                let ArrowType::Struct(fields) = field.data_type() else { return Ok(new_null_array(ty, picks.len())) };
+                let most = MAX_ITEMS.min(key.count());
+                // The keys of one map follow each other, so they differ.
+                let (offsets, keys) = items(picks, most, |pick, at| match pick {
+                    Pick::Any(hash) | Pick::Unusual(hash) => Pick::Nth((hash % 8 + at) % key.count()),
+                    other => other,
+                });
+                let (_, values) = items(picks, most, |pick, at| value.part(pick, at));
+                let parts = [(key, keys), (value, values)].into_iter().zip(fields);
+                let columns = parts.map(|((domain, picks), field)| domain.values(&picks, field.data_type(), seed));
+                let entries: ArrayRef = Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, None)?);
+                Arc::new(MapArray::try_new(Arc::clone(field), offsets, entries.as_struct().clone(), nulls(), false)?)
+            }
+            _ => new_null_array(ty, picks.len()),
+        })
+    }
+
+    /// The pick of a part with this domain, in a nested value with the pick `whole`.
+    fn part(&self, whole: Pick, at: u64) -> Pick {
+        match whole {
+            Pick::Any(hash) | Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => Pick::Any(derive(hash, at)),
+            Pick::Nth(number) => Pick::Nth(number % self.count().max(1)),
+            _ => Pick::Null,
+        }
+    }
+}
+
+/// The items of lists or maps, and where those of each begin.
+fn items(picks: &[Pick], most: u64, item: impl Fn(Pick, u64) -> Pick) -> (OffsetBuffer<i32>, Vec<Pick>) {
+    let length = |pick: &Pick| match *pick {
+        Pick::Null | Pick::Number(_) => 0,
+        Pick::Any(hash) | Pick::Unusual(hash) => below(hash, most + 1),
+        Pick::Nth(_) => 1,
+    };
+    let item = &item;
+    let items = picks.iter().flat_map(|pick| (0..length(pick)).map(move |at| item(*pick, at))).collect();
+    (OffsetBuffer::from_lengths(picks.iter().map(|pick| length(pick) as usize)), items)
+}

@@ -1,0 +1,239 @@
+//! Learns from real rows how values are distributed, and which ones must never be generated.
+//!
+//! Each cell follows one row of a sample. A field follows a row that resembles that of an earlier field, the one that tells the most about
+//! it. So correlations stay, but the rows of the sample are not copied.
+
+use super::column::Cell;
+use super::numbers::Span;
+use super::random::{below, derive, index, of_text};
+use super::scale::to_integers;
+use super::{Result, SynthError};
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use arrow::compute::{concat_batches, filter_record_batch};
+use runi_engine::connector::Connectors;
+use runi_engine::error::EngineError;
+use runi_engine::source::{ReadOptions, SourceSpec, contract_schema, plain};
+use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
+use runi_model::types::DataType;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// The sample has at most about this many rows.
+const SAMPLE: usize = 40_000;
+/// A text in fewer rows than this may identify somebody, and is not copied.
+const FREQUENT: usize = 5;
+/// Into how many classes the values of a field are divided, to compare fields.
+const CLASSES: usize = 32;
+/// With how many earlier fields a field is compared.
+const NEIGHBOURS: usize = 64;
+
+/// What a cell learns from its row of the sample.
+#[derive(Clone, Copy)]
+pub(super) enum Hint {
+    Null,
+    /// The value in this row of the sample.
+    Copy(usize),
+    Between(Span),
+    /// A generated value, which is the same for the same number.
+    Same(u64),
+    Fresh,
+}
+
+/// What was learned from a file. It has real values, so it cannot be printed.
+#[derive(Clone)]
+pub struct Profile(Arc<Vec<FieldProfile>>);
+
+impl std::fmt::Debug for Profile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Profile").finish_non_exhaustive()
+    }
+}
+
+struct FieldProfile {
+    name: String,
+    sample: ArrayRef,
+    /// For each row of the sample.
+    hints: Vec<Hint>,
+    class_of: Vec<usize>,
+    /// The rows of each class.
+    classes: Vec<Vec<usize>>,
+    follows: Option<usize>,
+    /// For a sensitive or unique field, the hashes of its values in the whole file.
+    real: HashSet<u64>,
+}
+
+impl Profile {
+    /// Reads all rows of `source`, with the types of `contract`.
+    ///
+    /// # Errors
+    /// When the file cannot be read, has no rows, or lacks a field.
+    pub fn learn(contract: &Contract, connectors: &Connectors, source: &SourceSpec<'_>) -> std::result::Result<Self, SynthError> {
+        let mut lenient = contract.clone();
+        lenient.drift = DriftPolicy { missing: OnFail::Fail, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
+        let open = connectors.read(&SourceSpec { contract: Some(&lenient), ..*source }, &ReadOptions::default())?;
+        let sensitive = contract.sensitive_fields();
+        let is_secret =
+            |field: &Field| sensitive.contains(&field.name) || contract.unique_columns().any(|key| *key == [field.name.as_str()]);
+        // The contract itself lists the values of a boolean or an enum, and there are no others to use.
+        let is_avoided = |field: &Field| is_secret(field) && !matches!(field.ty, DataType::Boolean | DataType::Enum(_));
+        let mut real = vec![HashSet::new(); contract.fields.len()];
+        let mut sample = Sample { batches: Vec::new(), rows: 0, one_in: 1, seen: 0 };
+        while let Some(mut piece) = open.reader.next()? {
+            while let Some(decoded) = piece.next_batch()? {
+                let batch = &decoded.rows.batch;
+                for ((field, values), real) in contract.fields.iter().zip(batch.columns()).zip(&mut real) {
+                    if is_avoided(field) {
+                        real.extend(plain::texts(values)?.iter().flatten().map(|text| of_text(0, text)));
+                    }
+                }
+                sample.add(batch).map_err(super::engine_error)?;
+            }
+        }
+        if sample.rows == 0 {
+            let (source_name, file) = (contract.name.clone(), source.name.to_owned());
+            return Err(EngineError::BadInput { source_name, file, message: "has no rows to learn from".to_owned() }.into());
+        }
+        let sample = concat_batches(&contract_schema(contract), &sample.batches).map_err(super::engine_error)?;
+        let mut fields: Vec<FieldProfile> = Vec::new();
+        for ((field, values), real) in contract.fields.iter().zip(sample.columns()).zip(real) {
+            let mut profile = FieldProfile::new(field, values, is_secret(field), real)?;
+            let earlier = fields.iter().enumerate().rev().take(NEIGHBOURS).map(|(at, other)| (at, profile.shared_information(other)));
+            profile.follows = earlier.filter(|(_, shared)| *shared > 0.0).max_by(|one, other| one.1.total_cmp(&other.1)).map(|(at, _)| at);
+            fields.push(profile);
+        }
+        Ok(Self(Arc::new(fields)))
+    }
+
+    pub(super) fn field(&self, name: &str, seed: u64) -> Option<Learned> {
+        Some(Learned { at: self.0.iter().position(|field| field.name == name)?, fields: Arc::clone(&self.0), seed })
+    }
+}
+
+/// Rows from all parts of a file. Each time that there are too many, half of them go.
+struct Sample {
+    batches: Vec<RecordBatch>,
+    rows: usize,
+    one_in: u64,
+    seen: u64,
+}
+
+impl Sample {
+    fn add(&mut self, batch: &RecordBatch) -> std::result::Result<(), arrow::error::ArrowError> {
+        let mut thinned = |batch: &RecordBatch, one_in: u64| {
+            let first = self.seen;
+            self.seen += batch.num_rows() as u64;
+            filter_record_batch(
+                batch,
+                &BooleanArray::from((first..self.seen).map(|row| below(derive(0, row), one_in) == 0).collect::<Vec<_>>()),
+            )
+        };
+        self.batches.push(thinned(batch, self.one_in)?);
+        if self.batches.iter().map(RecordBatch::num_rows).sum::<usize>() > SAMPLE {
+            self.batches = self.batches.iter().map(|batch| thinned(batch, 2)).collect::<std::result::Result<_, _>>()?;
+            self.one_in *= 2;
+        }
+        self.rows = self.batches.iter().map(RecordBatch::num_rows).sum();
+        Ok(())
+    }
+}
+
+impl FieldProfile {
+    fn new(field: &Field, sample: &ArrayRef, is_secret: bool, real: HashSet<u64>) -> std::result::Result<Self, EngineError> {
+        let keys: Vec<Option<i128>> = if field.ty.is_ordered() {
+            to_integers(sample).map_err(super::engine_error)?
+        } else {
+            // The numbers tell nothing about the texts.
+            let mut numbers = HashMap::new();
+            let number = |text: Option<String>| {
+                let next = numbers.len() as i128;
+                Some(*numbers.entry(text?).or_insert(next))
+            };
+            plain::texts(sample)?.into_iter().map(number).collect()
+        };
+        let mut sorted: Vec<usize> = (0..keys.len()).collect();
+        sorted.sort_by_key(|row| keys[*row]);
+        let present: Vec<i128> = sorted.iter().filter_map(|row| keys[*row]).collect();
+        let (mut hints, mut class_of, mut classes) = (vec![Hint::Null; keys.len()], vec![0; keys.len()], Vec::<Vec<usize>>::new());
+        let (size, mut before) = ((keys.len() / CLASSES).max(FREQUENT), 0_usize);
+        for equal in sorted.chunk_by(|one, other| keys[*one] == keys[*other]) {
+            if equal.len() >= size || classes.last().is_none_or(|class| class.len() >= size) {
+                classes.push(Vec::new());
+            }
+            let class = classes.len() - 1;
+            classes[class].extend(equal);
+            for row in equal {
+                class_of[*row] = class;
+                let Some(key) = keys[*row] else { continue };
+                hints[*row] = match &field.ty {
+                    ty if ty.is_ordered() && is_secret => {
+                        let last = (before + equal.len() + FREQUENT).min(present.len()) - 1;
+                        Hint::Between((present[before.saturating_sub(FREQUENT)], present[last]))
+                    }
+                    DataType::Boolean | DataType::Enum(_) if is_secret => Hint::Fresh,
+                    DataType::Boolean | DataType::Enum(_) => Hint::Copy(*row),
+                    ty if ty.is_ordered() => Hint::Copy(*row),
+                    _ if equal.len() < FREQUENT => Hint::Fresh,
+                    _ if is_secret => Hint::Same(key as u64),
+                    _ => Hint::Copy(*row),
+                };
+            }
+            before += equal.iter().filter(|row| keys[**row].is_some()).count();
+        }
+        Ok(Self { name: field.name.clone(), sample: Arc::clone(sample), hints, class_of, classes, follows: None, real })
+    }
+
+    /// The mutual information of the classes of two fields, less what independent fields have by chance.
+    fn shared_information(&self, other: &Self) -> f64 {
+        let (rows, width) = (self.class_of.len() as f64, other.classes.len());
+        let mut counts = vec![0_u32; self.classes.len() * width];
+        self.class_of.iter().zip(&other.class_of).for_each(|(own, other)| counts[own * width + other] += 1);
+        let part = |(at, count): (usize, &u32)| {
+            let expected = self.classes[at / width].len() as f64 * other.classes[at % width].len() as f64 / rows;
+            f64::from(*count) * (f64::from(*count) / expected).ln()
+        };
+        let by_chance = ((self.classes.len() - 1) * (width - 1)) as f64 * 0.7;
+        counts.iter().enumerate().filter(|(_, count)| **count > 0).map(part).sum::<f64>() - by_chance
+    }
+}
+
+/// One field of a profile.
+pub(super) struct Learned {
+    fields: Arc<Vec<FieldProfile>>,
+    at: usize,
+    seed: u64,
+}
+
+impl Learned {
+    pub(super) fn sample(&self) -> &ArrayRef {
+        &self.fields[self.at].sample
+    }
+
+    pub(super) fn real_values(&self) -> u64 {
+        self.fields[self.at].real.len() as u64
+    }
+
+    /// `attempt` counts the values that the rules of the field have rejected.
+    pub(super) fn hint(&self, cell: Cell, attempt: u64) -> Hint {
+        let hash = derive(derive(derive(self.seed, cell.row), cell.attempt), attempt / 8);
+        self.fields[self.at].hints[self.row(self.at, hash)]
+    }
+
+    /// The row of the sample that a field follows.
+    fn row(&self, at: usize, hash: u64) -> usize {
+        let (field, own) = (&self.fields[at], derive(hash, at as u64));
+        let Some(earlier) = field.follows else { return index(own, field.hints.len()) };
+        let similar = &self.fields[earlier].classes[self.fields[earlier].class_of[self.row(earlier, hash)]];
+        similar[index(own, similar.len())]
+    }
+
+    /// Marks the values that the file has in a sensitive or unique field as invalid.
+    pub(super) fn reject_real(&self, values: &ArrayRef, valid: &mut [bool]) -> Result<()> {
+        let real = &self.fields[self.at].real;
+        if !real.is_empty() {
+            for (text, valid) in plain::texts(values)?.iter().zip(valid) {
+                *valid &= !text.as_ref().is_some_and(|text| real.contains(&of_text(0, text)));
+            }
+        }
+        Ok(())
+    }
+}

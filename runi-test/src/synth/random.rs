@@ -1,0 +1,66 @@
+//! Random numbers without a state: each one is a hash of what it is for. So rows can be generated in any order.
+
+/// The finalizer of `SplitMix64`.
+fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
+
+/// A random number for one `part` of what `hash` stands for.
+pub(super) fn derive(hash: u64, part: u64) -> u64 {
+    mix(hash.wrapping_add(part.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15)))
+}
+
+pub(super) fn of_text(hash: u64, text: &str) -> u64 {
+    text.bytes().fold(mix(hash), |hash, byte| derive(hash, byte.into()))
+}
+
+/// A number that is less than `count`, or 0.
+pub(super) fn below(hash: u64, count: u64) -> u64 {
+    ((u128::from(hash) * u128::from(count)) >> 64) as u64
+}
+
+/// An index of a list with `len` items.
+pub(super) fn index(hash: u64, len: usize) -> usize {
+    below(hash, len as u64) as usize
+}
+
+/// A number from 0 to just under 1.
+pub(super) fn fraction(hash: u64) -> f64 {
+    (hash >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+/// Shuffles the numbers below `count`: different numbers have different results.
+pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
+    if count < 2 {
+        return 0;
+    }
+    let bits = 64 - (count - 1).leading_zeros();
+    let mask = u64::MAX >> (64 - bits);
+    let mut number = number % count;
+    // Each step can be reversed, so the rounds permute all numbers of this many bits. The loop skips those that are too large.
+    loop {
+        for round in 0..3 {
+            number = number.wrapping_add(key.rotate_left(round * 21)).wrapping_mul(0x9e37_79b9_7f4a_7c15) & mask;
+            number ^= number >> bits.div_ceil(2);
+        }
+        if number < count {
+            return number;
+        }
+    }
+}
+
+/// The value with this number in a sequence without repetitions that starts with `first`, and otherwise follows `nth`.
+pub(super) fn starting_with<T: PartialEq + Clone>(first: &[T], number: u64, nth: impl Fn(u64) -> T) -> T {
+    if let Some(value) = usize::try_from(number).ok().and_then(|at| first.get(at)) {
+        return value.clone();
+    }
+    let mut value = nth(number);
+    // A value that has moved to the start leaves its place to the one that it displaced.
+    for _ in first {
+        let Some(at) = first.iter().position(|moved| *moved == value) else { break };
+        value = nth(at as u64);
+    }
+    value
+}

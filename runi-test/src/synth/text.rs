@@ -1,0 +1,165 @@
+//! Generates texts: from lists of words, or from patterns.
+
+use super::formats::{self, CheckDigits};
+use super::locale::{Locale, ascii};
+use super::meaning::{self, Meaning};
+use super::pattern::{Lengths, Pattern};
+use super::random::{derive, index, shuffle};
+use arrow::datatypes::DataType;
+use runi_engine::rules::Bounds;
+use runi_model::contract::Field;
+use std::collections::HashSet;
+use std::fmt::Write;
+
+const ADJECTIVES: &str = "red,blue,green,small,large,quick,quiet,bright,early,late,new,plain,round,soft,solid,warm";
+const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
+
+/// One way to generate the texts of a field. Its texts may still break a rule of the field.
+pub(crate) struct Texts(Kind);
+
+enum Kind {
+    Pattern(Pattern),
+    /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart when all combinations are used.
+    Words {
+        lists: Vec<Vec<String>>,
+        separator: Option<&'static str>,
+        end: &'static str,
+    },
+}
+
+impl Texts {
+    /// The ways that may fit a field, the most realistic one first. `patterns` are those that other rules suggest.
+    pub(crate) fn ways(field: &Field, patterns: &[String], locale: &Locale) -> Vec<Self> {
+        let lengths = lengths(field);
+        let format = field.rules.format.as_ref().map(|(name, _)| name.as_str());
+        let check = format.and_then(CheckDigits::of);
+        let mut ways = match format {
+            Some(format) => of_format(format, lengths, locale),
+            None => of_meaning(meaning::of(field), lengths, locale),
+        };
+        let own = field.rules.matches.iter().map(|(pattern, _)| pattern).chain(patterns);
+        ways.extend(own.filter_map(|source| pattern(source, lengths, check)));
+        if format.is_none() {
+            ways.extend(["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"].into_iter().filter_map(|source| pattern(source, lengths, None)));
+        }
+        ways
+    }
+
+    /// How many different texts [`Texts::nth`] has.
+    pub(crate) fn count(&self) -> u64 {
+        match &self.0 {
+            Kind::Pattern(pattern) => pattern.count(),
+            Kind::Words { separator: Some(_), .. } => 1 << 40,
+            Kind::Words { lists, .. } => combinations(lists),
+        }
+    }
+
+    /// Different numbers give different texts.
+    pub(crate) fn nth(&self, number: u64, seed: u64) -> String {
+        let mut out = String::with_capacity(40);
+        match &self.0 {
+            Kind::Pattern(pattern) => pattern.nth(number, seed, &mut out),
+            Kind::Words { lists, separator, end } => {
+                let count = combinations(lists);
+                let mut rest = shuffle(number, count, seed) as usize;
+                for list in lists {
+                    out.extend(list.get(rest % list.len()).map(String::as_str));
+                    rest /= list.len();
+                }
+                if let Some(separator) = separator.filter(|_| number >= count) {
+                    let _ = write!(out, "{separator}{}", number / count + 1);
+                }
+                out.push_str(end);
+            }
+        }
+        out
+    }
+
+    /// Writes a random text to `out`, which is empty.
+    pub(super) fn any(&self, hash: u64, out: &mut String) {
+        match &self.0 {
+            Kind::Pattern(pattern) => pattern.any(hash, out),
+            Kind::Words { lists, end, .. } => {
+                for (at, list) in lists.iter().enumerate() {
+                    out.extend(list.get(index(derive(hash, at as u64), list.len())).map(String::as_str));
+                }
+                out.push_str(end);
+            }
+        }
+    }
+
+    /// The shortest and the longest text.
+    pub(super) fn extremes(&self, seed: u64) -> Vec<String> {
+        match &self.0 {
+            Kind::Pattern(pattern) => pattern.extremes(seed).collect(),
+            Kind::Words { .. } => Vec::new(),
+        }
+    }
+}
+
+/// The lengths that `@length` allows.
+pub(crate) fn lengths(field: &Field) -> Lengths {
+    let size = |bound: i128| usize::try_from(bound.max(0)).unwrap_or(usize::MAX);
+    match field.rules.length.as_ref().map(|range| Bounds::parse(range, &DataType::Int64)) {
+        Some(Ok(Bounds::Whole { lo, hi })) => (size(lo), size(hi)),
+        _ => (0, usize::MAX),
+    }
+}
+
+fn combinations(lists: &[Vec<String>]) -> u64 {
+    lists.iter().map(|list| list.len() as u64).product()
+}
+
+fn pattern(source: &str, lengths: Lengths, check: Option<CheckDigits>) -> Option<Texts> {
+    Pattern::new(source, lengths, check).map(|pattern| Texts(Kind::Pattern(pattern)))
+}
+
+fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'static str) -> Texts {
+    for list in &mut lists {
+        let mut seen = HashSet::new();
+        list.retain(|word| seen.insert(word.clone()));
+    }
+    Texts(Kind::Words { lists, separator, end })
+}
+
+fn list(words: &str) -> Vec<String> {
+    words.split(',').map(str::to_owned).collect()
+}
+
+fn of_format(format: &str, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
+    let codes = formats::codes(format, locale).into_iter().map(|codes| words(vec![list(&codes.join(","))], None, ""));
+    let mut ways: Vec<Texts> = codes.collect();
+    if format == "email" {
+        let names = |names: &str| names.split(',').map(ascii).collect();
+        ways.push(words(vec![names(locale.first_names), list("."), names(locale.last_names)], Some(""), "@example.com"));
+    }
+    ways.extend(formats::patterns(format, locale).iter().filter_map(|source| pattern(source, lengths, CheckDigits::of(format))));
+    ways
+}
+
+fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
+    let spaced = |lists: Vec<Vec<String>>| {
+        let parts = lists.into_iter().flat_map(|words| [list(" "), words]).skip(1);
+        vec![words(parts.collect(), Some(" "), "")]
+    };
+    let patterns = |sources: &[&str]| sources.iter().filter_map(|source| pattern(source, lengths, None)).collect();
+    match meaning {
+        Some(Meaning::Format(format)) => of_format(format, lengths, locale),
+        Some(Meaning::FirstName) => spaced(vec![list(locale.first_names)]),
+        Some(Meaning::LastName) => spaced(vec![list(locale.last_names)]),
+        Some(Meaning::Person) => spaced(vec![list(locale.first_names), list(locale.last_names)]),
+        Some(Meaning::Company) => spaced(vec![list(locale.last_names), list(locale.companies)]),
+        Some(Meaning::City) => spaced(vec![list(locale.cities)]),
+        Some(Meaning::Street) => {
+            let (streets, numbers) = (list(locale.streets), (1..200).map(|number| number.to_string()).collect());
+            spaced(if locale.number_first { vec![numbers, streets] } else { vec![streets, numbers] })
+        }
+        Some(Meaning::Postcode) => patterns(&[locale.postcode]),
+        Some(Meaning::Phone) => patterns(&[locale.phone, r"\+999[0-9]{9}"]),
+        Some(Meaning::Code) => patterns(&["[A-Z]{2}-[0-9]{7}"]),
+        Some(Meaning::Sentence) => {
+            spaced(vec![list(ADJECTIVES), list(NOUNS), list("with,for,near,without"), list(ADJECTIVES), list(NOUNS)])
+        }
+        Some(Meaning::Birth | Meaning::Between(..)) | None => spaced(vec![list(ADJECTIVES), list(NOUNS)]),
+    }
+}

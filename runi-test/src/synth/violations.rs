@@ -1,0 +1,245 @@
+//! Generates rows that break exactly one rule.
+//!
+//! One field gets a wrong value, or a `@rule` is turned into its opposite. The other fields are generated as always, so they keep their
+//! rules. The engine then confirms that the row breaks this rule and no other.
+
+use super::column::{Cell, Column, Source};
+use super::domain::{Domain, Pick};
+use super::facts::fields_in;
+use super::group::Group;
+use super::judge::Judge;
+use super::plan::missing_value;
+use super::problems::RuleName;
+use super::scale::from_integers;
+use super::text::lengths;
+use super::{Failure, Generator, Result, SynthError, assemble};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array};
+use arrow::compute::{cast, concat_batches};
+use runi_engine::sql::types::to_arrow;
+use runi_model::contract::{Contract, Duplicates, Field, Key, Rule, ValueRange};
+use runi_model::types::DataType;
+use serde::Serialize;
+use std::sync::Arc;
+
+/// How many values of a field are tried.
+const CANDIDATES: u64 = 64;
+
+/// A row, and the only rule that it breaks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Violation {
+    /// Counted from 1.
+    pub row: u64,
+    /// As in the quarantine, such as `range:price`.
+    pub rule: String,
+}
+
+#[derive(Debug, Clone)]
+pub struct Violations {
+    /// These take the place of the last rows of the generator.
+    pub rows: RecordBatch,
+    /// In the order of the rows. Of two rows with the same key, one may be valid.
+    pub expected: Vec<Violation>,
+    /// The rules that no row breaks: none was found that breaks them alone, or there are too few rows.
+    pub unbroken: Vec<String>,
+}
+
+/// A contract that a violating row keeps, and the columns that differ from the valid ones.
+type Variant = (Contract, Vec<(usize, Column)>);
+
+impl Generator<'_> {
+    /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the generator always stays valid.
+    ///
+    /// # Errors
+    /// When the engine fails.
+    pub fn violations(&self) -> std::result::Result<Violations, SynthError> {
+        self.find_violations().map_err(|failure| failure.explained(&self.planner))
+    }
+
+    fn find_violations(&self) -> Result<Violations> {
+        let judge = Judge::new(self.contract.fields.clone(), self.contract.rules.clone(), self.planner.clock())?;
+        let (mut rows, mut expected, mut unbroken) = (Vec::new(), Vec::new(), Vec::new());
+        // The rows are filled from the end, because it is not known how many there will be.
+        let mut free = self.planner.options.rows;
+        let of_fields = self.contract.fields.iter().filter_map(|field| field.rules.unique.as_ref());
+        for key in of_fields.chain(&self.contract.keys).rev() {
+            let rule = format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","));
+            let Some(pair) = (free > 2).then(|| self.duplicate(key, free - 2, &judge)).transpose()?.flatten() else {
+                unbroken.push(rule);
+                continue;
+            };
+            let rejected = [(free, Duplicates::KeepLast), (free - 1, Duplicates::KeepFirst)].into_iter();
+            expected.extend(rejected.filter(|(_, kept)| key.duplicates != *kept).map(|(row, _)| Violation { row, rule: rule.clone() }));
+            rows.extend(pair.into_iter().rev());
+            free -= 2;
+        }
+        for rule in RuleName::all(&self.contract).iter().rev() {
+            let before = free;
+            let broken = seen_in_one_row(rule);
+            for variant in self.variants(rule)?.into_iter().rev() {
+                if let Some(row) = (free > 1).then(|| self.row(variant, free - 1, &judge, &broken)).transpose()?.flatten() {
+                    rows.push(row);
+                    expected.push(Violation { row: free, rule: rule.id() });
+                    free -= 1;
+                }
+            }
+            if free == before {
+                unbroken.push(rule.id());
+            }
+        }
+        expected.reverse();
+        unbroken.reverse();
+        Ok(Violations { rows: concat_batches(&self.schema, rows.iter().rev())?, expected, unbroken })
+    }
+
+    /// The row of a variant, if it breaks exactly the rules `broken`.
+    fn row(&self, (contract, changed): Variant, row: u64, judge: &Judge, broken: &[String]) -> Result<Option<RecordBatch>> {
+        let mut columns = self.columns.clone();
+        // A reference to another violating row would be broken too, so the row refers to the first one.
+        for (at, column) in self.columns.iter().enumerate().filter(|(_, column)| column.distinct.is_none()) {
+            if matches!(&column.source, Source::Reference { target, .. } if target.contract == self.contract.name) {
+                columns[at] = Arc::new(self.constant(at, column.pick(&[Pick::Nth(0)])?)?);
+            }
+        }
+        for (at, column) in changed {
+            columns[at] = Arc::new(column);
+        }
+        let groups = Group::all(&contract, &columns, self.planner.clock());
+        let Some(batch) = if_possible(groups.and_then(|groups| assemble(&groups, &self.schema, &[row])))? else { return Ok(None) };
+        Ok((judge.broken(batch.columns())? == [broken]).then_some(batch))
+    }
+
+    /// The valid row `row`, and the next one with the same key.
+    fn duplicate(&self, key: &Key, row: u64, judge: &Judge) -> Result<Option<[RecordBatch; 2]>> {
+        // With the same value to order by, the position decides which row is kept.
+        let is_copied = |name: &String| key.columns.contains(name) || key.order.as_ref() == Some(name);
+        let stays_unique = |other: &[String]| {
+            let is_alone = |name: &String| !is_copied(name) && self.contract.unique_columns().any(|one| *one == [name.as_str()]);
+            !other.iter().any(is_copied) || other.iter().any(is_alone)
+        };
+        let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else { return Ok(None) };
+        let copied: Vec<usize> = (0..self.columns.len()).filter(|at| is_copied(&self.columns[*at].name)).collect();
+        if self.contract.unique_columns().filter(|other| !stays_unique(other)).count() > 1
+            || copied.iter().any(|at| first.column(*at).is_null(0))
+        {
+            return Ok(None);
+        }
+        let changed = copied.into_iter().map(|at| Ok((at, self.constant(at, Arc::clone(first.column(at)))?))).collect::<Result<_>>()?;
+        Ok(self.row((self.contract.clone(), changed), row + 1, judge, &[])?.map(|second| [first, second]))
+    }
+
+    fn variants(&self, rule: &RuleName) -> Result<Vec<Variant>> {
+        let without = rule.removed_from(&self.contract);
+        let (at, candidates) = match rule {
+            RuleName::OfField(kind, name) => {
+                let Some(at) = self.contract.fields.iter().position(|field| field.name == *name) else { return Ok(Vec::new()) };
+                (at, self.wrong_values(kind, at, &without)?)
+            }
+            RuleName::Titled(title) => {
+                let Some(rule) = self.contract.rules.iter().find(|rule| rule.title == *title) else { return Ok(Vec::new()) };
+                let mut opposite = without.clone();
+                opposite.rules.push(Rule { sql: format!("({}\n) is false", rule.sql), ..rule.clone() });
+                match fields_in(&rule.sql, &self.contract)[..] {
+                    [at] => (at, vec![self.sample(&opposite, &opposite.fields[at])?, new_null_array(&self.columns[at].ty, 1)]),
+                    _ => return Ok(vec![(opposite, Vec::new())]),
+                }
+            }
+        };
+        let (column, mut variants) = (&self.columns[at], Vec::new());
+        let broken = seen_in_one_row(rule);
+        for values in candidates {
+            let mut fits: Vec<bool> = column.judge.broken(&[Arc::clone(&values)])?.into_iter().map(|rules| rules == broken).collect();
+            column.reject_real(&values, &mut fits)?;
+            if let Some(found) = fits.iter().position(|fits| *fits) {
+                variants.push((without.clone(), vec![(at, self.constant(at, values.slice(found, 1))?)]));
+            }
+        }
+        // Only the two bounds of a rule give values that are sure to differ.
+        variants.truncate(if matches!(rule, RuleName::OfField("range" | "length", _)) { 2 } else { 1 });
+        Ok(variants)
+    }
+
+    /// Lists of values that may break a rule of a field. `without` does not have this rule.
+    fn wrong_values(&self, kind: &str, at: usize, without: &Contract) -> Result<Vec<ArrayRef>> {
+        let (column, field) = (&self.columns[at], &self.contract.fields[at]);
+        Ok(match (kind, &column.source) {
+            ("required", _) => vec![new_null_array(&column.ty, 1)],
+            ("references", _) => {
+                let value = missing_value(column, self.planner.options.rows)?.map(|value| cast(&value, &column.ty)).transpose()?;
+                value.into_iter().filter(|value| value.is_valid(0)).collect()
+            }
+            // Any other value could break the reference, too.
+            (_, Source::Reference { .. }) => Vec::new(),
+            ("range", _) => {
+                let Some(numbers) = column.numbers() else { return Ok(Vec::new()) };
+                let outside = [numbers.of_range.0 - 1, numbers.of_range.1 + 1].into_iter();
+                let possible = outside.filter(|value| (numbers.of_type.0..=numbers.of_type.1).contains(value));
+                possible.map(|value| Ok(from_integers([Some(value)].into_iter(), &column.ty)?)).collect::<Result<_>>()?
+            }
+            ("length", _) => {
+                let with_length = |length: usize| {
+                    let (mut field, bound) = (field.clone(), Some(length.to_string()));
+                    field.rules.length = Some(ValueRange { min: bound.clone(), max: bound, ..ValueRange::default() });
+                    self.sample(without, &field)
+                };
+                let (lo, hi) = lengths(field);
+                [lo.checked_sub(1), hi.checked_add(1)].into_iter().flatten().map(with_length).collect::<Result<_>>()?
+            }
+            _ => {
+                let valid = self.sample(&self.contract, field)?;
+                let typos = valid.as_string_view().iter().flatten().rev().flat_map(typos);
+                vec![Arc::new(StringViewArray::from_iter_values(typos)), self.sample(without, &without.fields[at])?]
+            }
+        })
+    }
+
+    /// Some valid values of a field, the boundary values first.
+    fn sample(&self, contract: &Contract, field: &Field) -> Result<ArrayRef> {
+        let cells: Vec<Cell> = (0..CANDIDATES).map(Cell::first).collect();
+        let rows = self.planner.options.rows.max(1);
+        let values = self.planner.column(contract, field, rows.min(CANDIDATES), &[]).and_then(|column| column.values(&cells));
+        Ok(if_possible(values)?.unwrap_or_else(|| new_empty_array(&to_arrow(&field.ty))))
+    }
+
+    /// A column that always has this value.
+    fn constant(&self, at: usize, value: ArrayRef) -> Result<Column> {
+        let field = &self.contract.fields[at];
+        let ty = if matches!(field.ty, DataType::Enum(_)) { DataType::String } else { field.ty.clone() };
+        Ok(Column {
+            contract: self.contract.name.clone(),
+            name: field.name.clone(),
+            ty: value.data_type().clone(),
+            seed: 0,
+            judge: Judge::new(vec![Field::new(&field.name, ty)], Vec::new(), self.planner.clock())?,
+            is_exact: true,
+            nullable: false,
+            edges: new_empty_array(value.data_type()),
+            source: Source::Own(Domain::OneOf(value)),
+            distinct: None,
+            is_pinned: true,
+            learned: None,
+        })
+    }
+}
+
+/// What a [`Judge`] says about a row that breaks only this rule. It cannot see that a reference is broken.
+fn seen_in_one_row(rule: &RuleName) -> Vec<String> {
+    if matches!(rule, RuleName::OfField("references", _)) { Vec::new() } else { vec![rule.id()] }
+}
+
+/// `None` if the rules allow no such value.
+fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(Failure::Stuck { .. } | Failure::Problem(_)) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Texts that differ a little from a valid one.
+fn typos(text: &str) -> Vec<String> {
+    let mut start = text.chars();
+    start.next_back();
+    let start = start.as_str();
+    let ends = ["0", "1", "x", "X", "?"].into_iter().map(|end| format!("{start}{end}"));
+    ends.chain([format!("{text}?"), text.replacen(|c: char| c.is_alphanumeric(), "\"", 1)]).collect()
+}
