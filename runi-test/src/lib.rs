@@ -5,12 +5,17 @@
 
 pub mod capture;
 pub mod case;
+pub mod coverage;
 pub mod diff;
 mod example;
 pub mod fill;
+pub mod fingerprint;
 mod golden;
 mod limits;
+mod parallel;
+pub mod partition;
 pub mod report;
+pub mod runs;
 pub mod suite;
 pub mod synth;
 pub mod table;

@@ -2,6 +2,7 @@
 
 use crate::case::Case;
 use crate::report::{Outcome, TestResult};
+use crate::runs::Repeat;
 use crate::{example, golden};
 use runi_lang::ast::{Examples, StepDef};
 use runi_lang::check::{Lookup, ScenarioFacts};
@@ -82,6 +83,17 @@ pub struct Test<'a> {
     pub definition: Definition<'a>,
 }
 
+impl Test<'_> {
+    pub(crate) fn result(&self, outcome: Outcome) -> TestResult {
+        TestResult {
+            kind: if matches!(self.definition, Definition::Golden(..)) { "golden" } else { "example" },
+            name: self.name.clone(),
+            place: format!("{}:{}", self.path, self.line),
+            outcome,
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub enum Definition<'a> {
     Golden(&'a Pipeline, &'a GoldenNode),
@@ -150,17 +162,14 @@ impl<'a> Suite<'a> {
 
     #[must_use]
     pub fn run_test(&self, test: &Test<'_>, update: bool) -> TestResult {
-        TestResult {
-            kind: if matches!(test.definition, Definition::Golden(..)) { "golden" } else { "example" },
-            name: test.name.clone(),
-            place: format!("{}:{}", test.path, test.line),
-            outcome: self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline, update)),
-        }
+        test.result(self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline, update)))
     }
 
-    /// Runs the selected tests.
+    /// Runs the selected tests, each once.
     #[must_use]
     pub fn run(&self, selection: &Selection) -> Vec<TestResult> {
-        self.tests(selection).iter().map(|test| self.run_test(test, selection.update)).collect()
+        let tests = self.tests(selection);
+        let runs = if selection.update { self.update_all(&tests) } else { self.run_all(&tests, Repeat::Times(1)) };
+        runs.into_iter().map(|runs| runs.result).collect()
     }
 }

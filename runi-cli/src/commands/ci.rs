@@ -135,7 +135,7 @@ fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, she
 }
 
 /// The directory of the report. The workspace may come from an untrusted pull request, so links must not lead outside of it.
-fn report_directory(root: &Path, out: &Path) -> Result<PathBuf, CommandError> {
+pub(super) fn report_directory(root: &Path, out: &Path) -> Result<PathBuf, CommandError> {
     if let Some(relative) = out.strip_prefix(state::DIRECTORY).ok().and_then(Path::to_str) {
         return Ok(state::create_directory(root, relative)?);
     }
@@ -146,7 +146,7 @@ fn report_directory(root: &Path, out: &Path) -> Result<PathBuf, CommandError> {
     Ok(directory)
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> Result<(), CommandError> {
+pub(super) fn write(folder: &Path, name: &str, text: &str) -> Result<(), CommandError> {
     let path = folder.join(name);
     state::check_file(&path)?;
     files::write(&path, text)

@@ -77,7 +77,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
 
 /// Signs where an artifact comes from, and that its tests passed. Returns their number. If one fails, prints it and returns the exit code.
 pub(super) fn test_and_sign(artifact: &Artifact, key: &Signer, global: &Global, shell: &Shell) -> Result<Result<u64, Exit>, CommandError> {
-    let results = match super::test::test_artifact(artifact, &[], false, global, shell)? {
+    let results = match super::test::test_artifact(artifact, global, shell)? {
         Ok(results) => results,
         Err(exit) => return Ok(Err(exit)),
     };

@@ -1,24 +1,37 @@
 //! `runi test`: runs goldens and examples.
 
+mod changed;
+mod changes;
+mod coverage;
+mod formats;
 mod update;
+mod watch;
 
 use crate::artifact;
-use crate::cli::{DataFormat, Global};
+use crate::cli::Global;
+use crate::comparison;
 use crate::error::{CommandError, Exit};
-use crate::render::text::elapsed;
+use crate::render::diagnostic::path_and_line;
+use crate::render::text::{elapsed, plural};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use formats::TestFormat;
+use runi_lang::workspace::Workspace;
+use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{Artifact, Reference};
+use runi_test::coverage::Coverage;
+use runi_test::partition::Partition;
 use runi_test::report::{Outcome, TestResult};
-use runi_test::suite::{Selection, Suite};
-use std::path::PathBuf;
-use std::time::Instant;
-use update::UpdateArgs;
+use runi_test::runs::{Repeat, TestRuns};
+use runi_test::suite::{Selection, Suite, Test};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update"
+    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test --changed-since origin/main --partition 1/2 --format junit"
 )]
 pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
@@ -31,79 +44,132 @@ pub(crate) struct TestArgs {
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,
     #[command(flatten)]
-    pub goldens: UpdateArgs,
+    pub goldens: update::UpdateArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
-    pub format: DataFormat,
+    #[arg(long, value_enum, default_value_t = TestFormat::Human, value_name = "FORMAT")]
+    pub format: TestFormat,
+    /// Only what has changed since the merge base with this revision, also without a commit
+    #[arg(long, value_name = "REF", conflicts_with = "artifact")]
+    pub changed_since: Option<String>,
+    /// Only one of several parts, such as 2/3
+    #[arg(long, value_name = "I/N")]
+    pub partition: Option<Partition>,
+    /// Run each test N times to find flakes (default: only a test that fails runs again)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["update", "review"])]
+    pub repeat: Option<u32>,
+    /// After each change of a file, run the tests that it touches
+    #[arg(long, conflicts_with_all = ["artifact", "update", "review", "format", "changed_since", "partition"])]
+    pub watch: bool,
+    #[command(flatten)]
+    pub coverage: coverage::CoverageArgs,
 }
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.watch {
+        return watch::exec(args, global, shell);
+    }
     let start = Instant::now();
     args.goldens.check()?;
-    let json = args.format == DataFormat::Json;
-    let results = match &args.artifact {
-        Some(reference) => match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
-            Ok(artifact) => test_artifact(&artifact, &args.names, json, global, shell)?,
-            Err(exit) => return Ok(exit),
-        },
-        None => test_workspace(&args.names, args.goldens, None, json, global, shell)?,
+    let Some(reference) = &args.artifact else {
+        return Ok(
+            with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))?.unwrap_or_else(|exit| exit)
+        );
     };
-    let results = match results {
-        Ok(results) => results,
+    let artifact = match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
+        Ok(artifact) => artifact,
         Err(exit) => return Ok(exit),
     };
-    if !args.names.is_empty() && results.is_empty() {
+    let (_directory, global) = unpack(&artifact, global)?;
+    Ok(with_suite(Some(&artifact), args.format, &global, shell, |suite| test(suite, args, start, &global, shell))?
+        .unwrap_or_else(|exit| exit))
+}
+
+fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let selection = Selection::select(suite.workspace, &args.names, false)?;
+    let mut tests = suite.tests(&selection);
+    if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {
         return Err(CommandError::usage("the selected scenarios and steps have no goldens and no examples")
             .hint("`runi test` without names runs all tests"));
     }
-    match args.format {
-        DataFormat::Json => shell.print_json(&results)?,
-        DataFormat::Human => results.iter().for_each(|result| shell.print(&result.to_text())),
+    tests.retain(|test| args.partition.is_none_or(|partition| partition.has(&test.name)));
+    if let Some(revision) = &args.changed_since {
+        let all = tests.len();
+        changed::retain(&mut tests, suite, revision, global)?;
+        shell.status(Tone::Note, "Selected", &format!("{} of {}; the others are unchanged", tests.len(), plural(all as u64, "test")));
     }
-    let failed = results.iter().filter(|result| !result.is_ok()).count();
-    let updated = results.iter().filter(|result| matches!(result.outcome, Outcome::Updated)).count();
-    let passed = results.len() - failed - updated;
-    let updated = if updated > 0 { format!(", {updated} updated") } else { String::new() };
-    let tone = if failed == 0 { Tone::Good } else { Tone::Bad };
-    shell.status(tone, "Tested", &format!("{passed} passed, {failed} failed{updated} in {}", elapsed(start)));
+    let results = if args.goldens.update || args.goldens.review {
+        let mut results: Vec<TestResult> = suite.run_all(&tests, Repeat::Times(1)).into_iter().map(|runs| runs.result).collect();
+        args.goldens.update(suite, &mut results, shell)?;
+        results.into_iter().map(|result| TestRuns::once(result, Duration::ZERO)).collect()
+    } else {
+        suite.run_all(&tests, args.repeat.map_or(Repeat::Failures, Repeat::Times))
+    };
+    print(&results, args.format, suite.root, shell)?;
+    let passed: Vec<&Test<'_>> = tests.iter().zip(&results).filter(|(_, runs)| runs.result.is_ok()).map(|(test, _)| test).collect();
+    let (tone, exit) = if passed.len() == tests.len() { (Tone::Good, Exit::Ok) } else { (Tone::Bad, Exit::Problems) };
+    shell.status(tone, "Tested", &format!("{} in {}", formats::counts(&results), elapsed(start)));
     if args.artifact.is_none() {
-        args.goldens.hint(&results, &args.names, shell);
+        args.goldens.hint(results.iter().filter(|runs| !runs.flaky && runs.result.is_pending()).count(), &args.names, shell);
     }
-    Ok(if failed == 0 { Exit::Ok } else { Exit::Problems })
+    if !args.coverage.coverage {
+        return Ok(exit);
+    }
+    match coverage::report(&Coverage::measure(suite, &selection, &passed), suite, &args.coverage, args.format, shell)? {
+        Exit::Ok => Ok(exit),
+        too_little => Ok(too_little),
+    }
 }
 
-/// Runs the tests of an artifact in a directory that contains nothing else. If it has errors, prints them and returns the exit code.
-pub(super) fn test_artifact(
-    artifact: &Artifact,
-    names: &[String],
-    json: bool,
-    global: &Global,
-    shell: &Shell,
-) -> Result<Result<Vec<TestResult>, Exit>, CommandError> {
+fn print(results: &[TestRuns], format: TestFormat, root: &Path, shell: &Shell) -> Result<(), CommandError> {
+    match format {
+        TestFormat::Human => results.iter().for_each(|result| shell.print(&result.to_text())),
+        TestFormat::Json => shell.print_json(results)?,
+        TestFormat::Junit => shell.print(&formats::junit(results, &comparison::prefix(root))),
+        TestFormat::Github => shell.print(&formats::github(results, &comparison::prefix(root))),
+        TestFormat::Markdown => shell.print(&formats::markdown(results)),
+    }
+    Ok(())
+}
+
+/// Runs all tests of an artifact. If it has errors, prints them and returns the exit code.
+pub(super) fn test_artifact(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<Result<Vec<TestResult>, Exit>, CommandError> {
+    let (_directory, global) = unpack(artifact, global)?;
+    with_suite(Some(artifact), TestFormat::Human, &global, shell, |suite| Ok(suite.run(&Selection::default())))
+}
+
+/// Unpacks an artifact in a directory that contains nothing else, and selects it.
+fn unpack(artifact: &Artifact, global: &Global) -> Result<(TempDir, Global), CommandError> {
     let directory = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     artifact::unpack(artifact, directory.path())?;
     let global = Global { directory: Some(directory.path().to_owned()), ..global.clone() };
-    test_workspace(names, UpdateArgs::default(), Some(artifact), json, &global, shell)
+    Ok((directory, global))
 }
 
-fn test_workspace(
-    names: &[String],
-    goldens: UpdateArgs,
+/// Compiles the workspace and calls `work`. If it has errors, prints them and returns the exit code.
+fn with_suite<T>(
     artifact: Option<&Artifact>,
-    json: bool,
+    format: TestFormat,
     global: &Global,
     shell: &Shell,
-) -> Result<Result<Vec<TestResult>, Exit>, CommandError> {
-    let (workspace, mut pipelines) = match workspace::select_pipelines(global, &[], json, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(Err(exit)),
-    };
-    if let Some(artifact) = artifact {
-        artifact::use_plan(artifact, &workspace, &mut pipelines)?;
+    work: impl FnOnce(&Suite<'_>) -> Result<T, CommandError>,
+) -> Result<Result<T, Exit>, CommandError> {
+    let (workspace, mut selected) = workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
+    let root = workspace::root(global)?;
+    if !selected.is_ready() {
+        // An empty report would look as if nothing had failed.
+        if !matches!(format, TestFormat::Human | TestFormat::Json) {
+            print(&selected.errors.iter().map(|error| as_test(error, &workspace)).collect::<Vec<_>>(), format, &root, shell)?;
+        }
+        return Ok(Err(workspace::exit_of_errors(&selected.errors)));
     }
-    let selection = Selection::select(&workspace, names, false)?;
-    let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*workspace::engine(), root: &workspace::root(global)? };
-    let mut results = suite.run(&selection);
-    goldens.update(&suite, &selection, &mut results, shell)?;
-    Ok(Ok(results))
+    if let Some(artifact) = artifact {
+        artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
+    }
+    work(&Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*workspace::engine(), root: &root }).map(Ok)
+}
+
+fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
+    let place = path_and_line(&error.place, &|path: &str| workspace.text(path).map(|text| text.to_string()));
+    let outcome = Outcome::Broken { message: error.message.clone() };
+    TestRuns::once(TestResult { kind: "check", name: error.code.clone(), place, outcome }, Duration::ZERO)
 }

@@ -79,8 +79,7 @@ impl UpdateArgs {
     }
 
     /// Says how to accept the goldens that still differ.
-    pub(super) fn hint(self, results: &[TestResult], names: &[String], shell: &Shell) {
-        let pending = results.iter().filter(|result| result.is_pending()).count();
+    pub(super) fn hint(self, pending: usize, names: &[String], shell: &Shell) {
         if pending == 0 || (self.update || self.review) && can_ask() {
             return;
         }

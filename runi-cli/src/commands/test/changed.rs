@@ -1,0 +1,28 @@
+//! `runi test --changed-since`: finds the tests that a branch has touched.
+
+use crate::cli::Global;
+use crate::error::CommandError;
+use crate::workspace;
+use runi_diff::Request;
+use runi_test::fingerprint::Fingerprint;
+use runi_test::suite::{Selection, Suite, Test};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Keeps the tests that are new or different in the working copy, compared with the merge base of `revision` and `HEAD`.
+pub(super) fn retain(tests: &mut Vec<Test<'_>>, suite: &Suite<'_>, revision: &str, global: &Global) -> Result<(), CommandError> {
+    let pair = Request::Since(revision.to_owned()).open(suite.root)?;
+    // If the old version cannot be compiled, all tests run.
+    let known = fingerprints(&Global { files: Some(pair.base.tree), ..global.clone() }, suite.root).unwrap_or_default();
+    let mut now = suite.fingerprints(tests).into_iter();
+    tests.retain(|_| now.next().flatten().is_none_or(|fingerprint| !known.contains(&fingerprint)));
+    Ok(())
+}
+
+fn fingerprints(global: &Global, root: &Path) -> Result<BTreeSet<Fingerprint>, CommandError> {
+    let (workspace, _) = workspace::check(global)?;
+    let engine = workspace::engine();
+    let pipelines = workspace.pipelines(&*engine, &[])?;
+    let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*engine, root };
+    Ok(suite.fingerprints(&suite.tests(&Selection::default())).into_iter().flatten().collect())
+}

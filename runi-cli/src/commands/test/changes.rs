@@ -1,0 +1,137 @@
+//! Waits until a file of the workspace changes.
+//!
+//! Linux reports changes. On other systems, and if Linux refuses to watch more directories, the sizes and times of all files are compared.
+
+use std::fs::DirEntry;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Directories that have no inputs of tests. Tests themselves write to `.runi`.
+const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
+/// The shortest time between two comparisons.
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Changes {
+    root: PathBuf,
+    #[cfg(target_os = "linux")]
+    events: Option<linux::Events>,
+    /// The digest of all names, sizes and times, unless the system reports changes.
+    listing: Option<u64>,
+}
+
+impl Changes {
+    pub(super) fn new(root: &Path) -> Self {
+        #[cfg(target_os = "linux")]
+        if let Some(events) = linux::Events::new(root) {
+            return Self { root: root.to_owned(), events: Some(events), listing: None };
+        }
+        Self {
+            root: root.to_owned(),
+            #[cfg(target_os = "linux")]
+            events: None,
+            listing: Some(listing(root)),
+        }
+    }
+
+    /// Whether something has changed since the last [`Self::wait`].
+    pub(super) fn are_waiting(&self) -> bool {
+        #[cfg(target_os = "linux")]
+        if let Some(events) = &self.events {
+            return events.arrive_within(Some(Duration::ZERO));
+        }
+        self.listing != Some(listing(&self.root))
+    }
+
+    pub(super) fn wait(&mut self) {
+        #[cfg(target_os = "linux")]
+        if let Some(events) = &self.events {
+            if events.wait(&self.root).is_some() {
+                return;
+            }
+            self.events = None;
+        }
+        loop {
+            let start = Instant::now();
+            let now = Some(listing(&self.root));
+            if std::mem::replace(&mut self.listing, now) != now {
+                return;
+            }
+            // A large workspace takes at most a tenth of a core.
+            std::thread::sleep(PAUSE.max(start.elapsed() * 9));
+        }
+    }
+}
+
+/// Visits everything below `root`, and each directory before it is read. Links are not followed.
+fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
+    let mut open = vec![root.to_owned()];
+    while let Some(directory) = open.pop() {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| SKIPPED.iter().all(|skipped| entry.file_name() != *skipped)) {
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            visit(&entry, is_directory);
+            open.extend(is_directory.then(|| entry.path()));
+        }
+    }
+}
+
+fn listing(root: &Path) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    walk(root, |entry, _| (entry.path(), entry.metadata().ok().map(|file| (file.len(), file.modified().ok()))).hash(&mut hasher));
+    hasher.finish()
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
+    use rustix::io::Errno;
+    use std::mem::MaybeUninit;
+    use std::os::fd::OwnedFd;
+    use std::path::Path;
+    use std::time::{Duration, Instant};
+
+    /// An editor saves in several steps. They are over after this time without an event.
+    const QUIET: Duration = Duration::from_millis(15);
+    /// A program that writes all the time does not delay a round for longer.
+    const LONGEST: Duration = Duration::from_millis(100);
+
+    pub(super) struct Events(OwnedFd);
+
+    impl Events {
+        pub(super) fn new(root: &Path) -> Option<Self> {
+            let events = Self(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?);
+            events.watch(root).map(|()| events)
+        }
+
+        /// Watches directories and not files, because editors replace files. `None` if the system has reached its limit.
+        fn watch(&self, root: &Path) -> Option<()> {
+            let flags = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MODIFY | WatchFlags::MOVE | WatchFlags::ATTRIB;
+            inotify::add_watch(&self.0, root, flags).ok()?;
+            let mut is_complete = true;
+            super::walk(root, |entry, is_directory| {
+                is_complete &=
+                    !is_directory || !matches!(inotify::add_watch(&self.0, entry.path(), flags), Err(Errno::NOSPC | Errno::NOMEM));
+            });
+            is_complete.then_some(())
+        }
+
+        pub(super) fn arrive_within(&self, time: Option<Duration>) -> bool {
+            let time = time.and_then(|time| Timespec::try_from(time).ok());
+            poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref()).is_ok_and(|ready| ready > 0)
+        }
+
+        /// `None` if later changes would be missed.
+        pub(super) fn wait(&self, root: &Path) -> Option<()> {
+            self.arrive_within(None);
+            let (start, mut has_directories) = (Instant::now(), false);
+            let mut buffer = [MaybeUninit::uninit(); 4096];
+            let mut reader = Reader::new(&self.0, &mut buffer);
+            while !reader.is_buffer_empty() || (start.elapsed() < LONGEST && self.arrive_within(Some(QUIET))) {
+                has_directories |= reader.next().ok()?.events().intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW);
+            }
+            if has_directories { self.watch(root) } else { Some(()) }
+        }
+    }
+}

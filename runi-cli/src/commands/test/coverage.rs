@@ -1,0 +1,75 @@
+//! `runi test --coverage`: prints what the tests do not reach, and writes the reports.
+
+use super::formats::{TestFormat, code_block};
+use crate::commands::ci::{report_directory, write};
+use crate::comparison;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_test::coverage::{Coverage, Kind};
+use runi_test::suite::Suite;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct CoverageArgs {
+    /// List what no test reaches, and write coverage.json, lcov.info and index.html
+    #[arg(long, conflicts_with_all = ["artifact", "watch"])]
+    pub coverage: bool,
+    /// Directory for the reports of --coverage
+    #[arg(long, value_name = "DIR", default_value = ".runi/coverage", requires = "coverage")]
+    pub coverage_out: PathBuf,
+    /// Fail if less is covered, of everything (80) or of one kind (guard=100)
+    #[arg(long, value_name = "[KIND=]PERCENT", value_parser = minimum, requires = "coverage")]
+    #[arg(conflicts_with_all = ["partition", "changed_since"])]
+    pub fail_under: Vec<Minimum>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Minimum {
+    kind: Option<Kind>,
+    percent: f64,
+}
+
+fn minimum(text: &str) -> Result<Minimum, String> {
+    let (kind, percent) = match text.split_once('=') {
+        None => (None, text),
+        Some((name, percent)) => {
+            let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
+            (Some(kind.ok_or_else(|| format!("the kinds are {}", Kind::ALL.map(Kind::as_str).join(", ")))?), percent)
+        }
+    };
+    let percent = percent.trim_end_matches('%').parse().ok().filter(|percent| (0.0..=100.0).contains(percent));
+    Ok(Minimum { kind, percent: percent.ok_or("write a number from 0 to 100")? })
+}
+
+pub(super) fn report(
+    coverage: &Coverage,
+    suite: &Suite<'_>,
+    args: &CoverageArgs,
+    format: TestFormat,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let total = coverage.share(None);
+    match format {
+        TestFormat::Human => shell.print(&coverage.to_text()),
+        TestFormat::Markdown => shell.print(&format!("\n#### Coverage: {total}\n\n{}", code_block(&coverage.to_text()))),
+        // A program expects one document.
+        TestFormat::Json | TestFormat::Junit | TestFormat::Github => shell.message(&coverage.to_text()),
+    }
+    let out = report_directory(suite.root, &args.coverage_out)?;
+    write(&out, "coverage.json", &serde_json::to_string_pretty(&coverage.to_json())?)?;
+    write(&out, "lcov.info", &coverage.to_lcov(&comparison::prefix(suite.root)))?;
+    write(&out, "index.html", &coverage.to_html(suite.workspace))?;
+    shell.status(Tone::Note, "Covered", &format!("{total}; the reports are in {}", args.coverage_out.display()));
+    let mut exit = Exit::Ok;
+    for Minimum { kind, percent } in &args.fail_under {
+        let share = coverage.share(*kind);
+        if share.percent() < *percent {
+            let of = kind.map_or_else(String::new, |kind| format!(" of the kind `{}`", kind.as_str()));
+            let error = CommandError::problems(format!("the tests cover {share}{of}, which is less than {percent}%"));
+            shell.error(&error.hint("add rows for what is uncovered to an `Examples:` table or a golden"));
+            exit = Exit::Problems;
+        }
+    }
+    Ok(exit)
+}

@@ -1,0 +1,205 @@
+//! Finds the `case` expressions in SQL, and writes SQL that says which of their branches each row takes.
+//!
+//! It copies parts of the text between tokens, so the engine reads the conditions exactly as it reads the original.
+
+use runi_model::sql::quote_name;
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Location, Token as SqlToken, Tokenizer};
+
+/// The column with the number of the branch.
+pub(super) const BRANCH: &str = "#branch";
+
+/// The words that begin the clauses of a `select`, in their order.
+const CLAUSES: [&str; 9] = ["from", "where", "group", "having", "window", "qualify", "order", "limit", "offset"];
+
+pub(super) struct Case {
+    /// The offset and the text of each `when …`, and of `else`.
+    pub(super) branches: Vec<(usize, String)>,
+    /// An expression for the index of the branch. It is null if an outer `case` does not evaluate this one.
+    pub(super) taken: String,
+    /// In a `select`: queries that return [`BRANCH`]. Which of them are valid depends on what is aggregated, and the first valid one is right.
+    pub(super) queries: Vec<String>,
+}
+
+/// The `case` expressions of a valid expression or `select`.
+pub(super) fn find(sql: &str) -> Vec<Case> {
+    let Some(text) = Text::new(sql) else { return Vec::new() };
+    (0..text.tokens.len()).filter(|at| text.word(*at) == "case").filter_map(|at| text.case(at)).collect()
+}
+
+struct Token {
+    /// A keyword in lower case, or `(`, `)`, `,` or `*`. Empty for other tokens.
+    word: String,
+    start: usize,
+    /// The `(` or the `case` that it is in. A `)` and an `end` are in what they close.
+    parent: Option<usize>,
+}
+
+struct Text<'t> {
+    sql: &'t str,
+    tokens: Vec<Token>,
+}
+
+impl<'t> Text<'t> {
+    fn new(sql: &'t str) -> Option<Self> {
+        let found = Tokenizer::new(&GenericDialect, sql).tokenize_with_location().ok()?;
+        let mut characters = sql.char_indices().peekable();
+        let mut here = Location { line: 1, column: 1 };
+        let (mut tokens, mut open, mut is_name) = (Vec::<Token>::new(), Vec::new(), false);
+        for token in found.iter().filter(|token| !matches!(token.token, SqlToken::Whitespace(_))) {
+            while here < token.span.start {
+                let is_break = characters.next()?.1 == '\n';
+                here = if is_break { Location { line: here.line + 1, column: 1 } } else { Location { column: here.column + 1, ..here } };
+            }
+            let word = match &token.token {
+                SqlToken::Word(word) if word.quote_style.is_none() && !is_name => word.value.to_ascii_lowercase(),
+                SqlToken::LParen | SqlToken::RParen | SqlToken::Comma | SqlToken::Mul => token.token.to_string(),
+                _ => String::new(),
+            };
+            // `trip.end` and `${end}` are names.
+            is_name = matches!(token.token, SqlToken::Period | SqlToken::LBrace);
+            let parent = open.last().copied();
+            match (word.as_str(), parent.and_then(|at: usize| tokens.get(at)).map(|parent| parent.word.as_str())) {
+                ("(" | "case", _) => open.push(tokens.len()),
+                (")", Some("(")) | ("end", Some("case")) => open.truncate(open.len() - 1),
+                _ => {}
+            }
+            tokens.push(Token { word, start: characters.peek()?.0, parent });
+        }
+        Some(Self { sql, tokens })
+    }
+
+    fn word(&self, at: usize) -> &str {
+        self.tokens.get(at).map_or("", |token| &token.word)
+    }
+
+    fn parent(&self, at: usize) -> Option<usize> {
+        self.tokens.get(at)?.parent
+    }
+
+    fn start(&self, at: usize) -> usize {
+        self.tokens.get(at).map_or(self.sql.len(), |token| token.start)
+    }
+
+    /// The text from one token up to another one. The line break ends a comment.
+    fn between(&self, from: usize, to: usize) -> String {
+        format!("{}\n", self.sql.get(self.start(from)..self.start(to)).unwrap_or_default())
+    }
+
+    /// The tokens directly in a `(` or a `case`, or in the whole text.
+    fn children(&self, parent: Option<usize>) -> impl Iterator<Item = usize> {
+        let inside = (parent.map_or(0, |at| at + 1)..self.tokens.len()).take_while(move |at| self.parent(*at) >= parent);
+        inside.filter(move |at| self.parent(*at) == parent)
+    }
+
+    /// The `when`, `then`, `else` and `end` of a `case`.
+    fn parts(&self, case: usize) -> Vec<usize> {
+        self.children(Some(case)).filter(|at| matches!(self.word(*at), "when" | "then" | "else" | "end")).collect()
+    }
+
+    /// The start of a `case` with its conditions before the token `until`. `result` gives the value of each.
+    fn conditions(&self, case: usize, until: usize, result: impl Fn(usize, usize) -> String) -> String {
+        let parts = self.parts(case);
+        let mut sql = self.between(case, parts.first().copied().unwrap_or(case));
+        for (index, arm) in parts.chunks(2).enumerate() {
+            if let [when, then] = *arm
+                && self.word(when) == "when"
+                && then < until
+            {
+                sql.push_str(&format!("{} then {} ", self.between(when, then), result(index, then)));
+            }
+        }
+        sql
+    }
+
+    fn case(&self, case: usize) -> Option<Case> {
+        let parts = self.parts(case);
+        let branch = |arm: &[usize]| match *arm {
+            [when, then] if self.word(when) == "when" => Some((self.start(when), self.between(when, then))),
+            [other, _] => Some((self.start(other), "else".to_owned())),
+            _ => None,
+        };
+        let branches: Vec<(usize, String)> = parts.chunks(2).filter_map(branch).collect();
+        let whens = parts.iter().filter(|at| self.word(**at) == "when").count();
+        let own = format!("{} else {whens} end", self.conditions(case, *parts.last()?, |index, _| index.to_string()));
+
+        let (mut taken, mut at) = (own.clone(), case);
+        while let Some(outer) = self.parent(at).filter(|outer| !self.is_query(Some(*outer))) {
+            let before = self.parts(outer).into_iter().rfind(|part| *part < at).filter(|_| self.word(outer) == "case");
+            // The operand and the first condition are always evaluated.
+            if let Some(before) = before.filter(|before| self.parts(outer).first() != Some(before)) {
+                let conditions = self.conditions(outer, at, |_, then| if then == before { taken.clone() } else { "null".to_owned() });
+                taken = if self.word(before) == "then" { format!("{conditions} end") } else { format!("{conditions} else {taken} end") };
+            }
+            at = outer;
+        }
+        let queries = self.queries(at, &taken, &own).unwrap_or_default();
+        Some(Case { branches, taken, queries })
+    }
+
+    fn is_query(&self, parent: Option<usize>) -> bool {
+        self.children(parent).any(|at| self.word(at) == "select")
+    }
+
+    /// Queries for the rows that reach the token `at`, which is directly in a query. `own` is `taken` without outer cases.
+    fn queries(&self, at: usize, taken: &str, own: &str) -> Option<Vec<String>> {
+        let tokens: Vec<usize> = self.children(self.parent(at)).collect();
+        let select = *tokens.iter().rfind(|token| **token < at && self.word(**token) == "select")?;
+        let ends = |token: &usize| match self.word(*token) {
+            "union" | "intersect" | ")" => true,
+            "except" => self.word(token - 1) != "*",
+            _ => false,
+        };
+        let end = tokens.iter().copied().filter(|token| *token > at).find(ends).unwrap_or(self.tokens.len());
+        let begins_clause = |token: &usize| match self.word(*token) {
+            "from" => self.word(token - 1) != "distinct",
+            "group" | "order" => self.word(token + 1) == "by",
+            word => CLAUSES.contains(&word),
+        };
+        let clauses: Vec<usize> = tokens.iter().copied().filter(|token| (select + 1..end).contains(token)).filter(begins_clause).collect();
+        // Where a clause begins, or would begin.
+        let clause = |name: &str| {
+            let is_later = |token: &usize| CLAUSES.iter().skip_while(|clause| **clause != name).any(|clause| *clause == self.word(*token));
+            clauses.iter().copied().find(is_later).unwrap_or(end)
+        };
+        let (from, filter, group) = (clause("from"), clause("where"), clause("group"));
+        let branch = quote_name(BRANCH);
+        // One more column of the query itself. It is evaluated for each group if the query has groups.
+        let as_column = |until: usize| {
+            format!("select {branch} from ({}, {taken} as {branch} {}) as probe", self.between(select, from), self.between(from, until))
+        };
+        // An expression is in `where` too, so that the query is invalid if it has an aggregate.
+        let for_rows = |taken: &str, is_filtered: bool| {
+            let filtered = if is_filtered && filter < group { format!("({}) and", self.between(filter + 1, group)) } else { String::new() };
+            format!("select {taken} as {branch} {} where {filtered} ({taken}) is not null", self.between(from, filter))
+        };
+        let queries = match clauses.iter().rfind(|clause| **clause < at).map(|clause| self.word(*clause)) {
+            None | Some("order") => vec![as_column(clause("order")), for_rows(taken, true), for_rows(own, true)],
+            Some("having" | "qualify") => {
+                let until = clauses.iter().copied().rfind(|clause| *clause < at)?;
+                vec![as_column(until), for_rows(taken, true), for_rows(own, true)]
+            }
+            Some("where") => vec![for_rows(taken, false)],
+            Some("group") => vec![for_rows(taken, true)],
+            // The condition of a join is evaluated for pairs of rows that no query returns.
+            Some(_) => Vec::new(),
+        };
+        Some(queries.into_iter().map(|query| self.with_tables(at, query)).collect())
+    }
+
+    /// Adds the tables of `with` clauses that are known at a token.
+    fn with_tables(&self, mut at: usize, mut query: String) -> String {
+        loop {
+            let tokens: Vec<usize> = self.children(self.parent(at)).take_while(|token| *token < at).collect();
+            if let Some(with) = tokens.first().filter(|first| self.word(**first) == "with") {
+                let select = tokens.iter().find(|token| self.word(**token) == "select");
+                // A table knows only those before it.
+                if let Some(end) = select.or_else(|| tokens.iter().rfind(|token| self.word(**token) == ",")) {
+                    query = format!("{} select * from ({query}\n) as probe", self.between(*with, *end));
+                }
+            }
+            let Some(outer) = self.parent(at) else { return query };
+            at = outer;
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Lists what can be covered in a scenario or a step, and adds the nodes that count its rows.
+//!
+//! Such a node is a *probe*. It reads the same rows as a step, and nothing reads it. It computes the number of the branch that each row takes,
+//! and has one condition with the policy `warn` for each number. So the record says how many rows took each branch.
+
+use super::branches::{self, BRANCH};
+use super::{Item, Kind};
+use crate::capture::Captured;
+use crate::suite::Suite;
+use arrow::array::AsArray;
+use runi_lang::ast::{Action, FeatureFile, Scenario, Sql, StepBody, StepDef, StepUse};
+use runi_lang::check::{Lookup, StepEntry};
+use runi_model::contract::OnFail;
+use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode};
+use runi_model::name::slug;
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use std::sync::Arc;
+
+/// Where the number of rows of an item is found after a run.
+#[derive(Debug, Clone)]
+pub(super) enum Counter {
+    /// The rows that have reached a stage.
+    Stage(String),
+    /// The rows that have broken a rule.
+    Rule { stage: String, rule: String, title: String },
+    /// The rows that have broken a condition, by its index.
+    Condition { stage: String, index: usize },
+    /// The rows of a sink that have a value.
+    Written { sink: String, column: String, value: String },
+    /// The item belongs to a step that is not in a pipeline.
+    Unused,
+    /// No probe can be written for it.
+    Impossible,
+}
+
+impl Counter {
+    /// `None` if the run has not counted the item.
+    pub(super) fn read(&self, captured: &Captured) -> Option<u64> {
+        let find = |name: &String| captured.record.stages.iter().find(|stage| stage.name == *name);
+        match self {
+            Self::Stage(name) => find(name).map(|stage| stage.rows_in.max(stage.passed)),
+            Self::Rule { stage, rule, title } => {
+                Some(find(stage)?.rules.iter().filter(|count| count.rule == *rule && count.title == *title).map(|count| count.rows).sum())
+            }
+            Self::Condition { stage, index } => Some(find(stage)?.rules.get(*index)?.rows),
+            Self::Written { sink, column, value } => {
+                let mut rows = 0;
+                for batch in &captured.sinks.get(sink)?.1 {
+                    let texts = arrow::compute::cast(batch.column_by_name(column)?, &arrow::datatypes::DataType::Utf8).ok()?;
+                    rows += texts.as_string_opt::<i32>()?.iter().filter(|text| *text == Some(value.as_str())).count() as u64;
+                }
+                Some(rows)
+            }
+            Self::Unused | Self::Impossible => None,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) counters: Vec<(Item, Counter)>,
+    /// Their ids are set in [`Self::variant`].
+    probes: Vec<Node>,
+}
+
+/// The body of a step, and the node that applies it.
+#[derive(Clone, Copy)]
+struct Site<'a> {
+    path: &'a str,
+    owner: &'a str,
+    body: &'a StepBody,
+    on_fail: OnFail,
+    node: Option<(&'a Pipeline, &'a Node)>,
+}
+
+/// How many guards and actions of a step come before an expression.
+#[derive(Clone, Copy)]
+struct Position {
+    guards: usize,
+    actions: usize,
+}
+
+impl Plan {
+    pub(super) fn of_scenario(suite: &Suite<'_>, lookup: &dyn Lookup, pipeline: &Pipeline) -> Self {
+        let mut plan = Self::default();
+        let (path, owner) = (pipeline.origin.path.as_str(), pipeline.slug.as_str());
+        let Some(feature) = suite.workspace.feature(path) else { return plan };
+        let Some(scenario) = feature.scenarios.iter().find(|scenario| slug(&scenario.name.value) == owner) else { return plan };
+        for step in &scenario.steps {
+            let Some(node) = pipeline.nodes.iter().find(|node| node.name == step.view()) else { continue };
+            plan.counters
+                .push((Item::new(path, step.range.start(), Kind::Step, owner, step.view(), ""), Counter::Stage(node.name.clone())));
+            let node = Some((pipeline, node));
+            if !step.body.is_empty() {
+                let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
+                plan.body(suite, Site { path, owner, body: &step.body, on_fail, node });
+            } else if let Some((path, step)) = definition(lookup, path, &feature, scenario, step) {
+                plan.reusable(suite, &path, &step, node);
+            }
+        }
+        for sink in pipeline.sinks.iter().filter(|sink| matches!(sink.route, Route::When(_) | Route::Otherwise)) {
+            let item = Item::new(path, sink.origin.offset, Kind::Route, owner, &sink.name, "");
+            plan.counters.push((item, Counter::Stage(format!("sink:{}", sink.name))));
+        }
+        for node in &pipeline.nodes {
+            for (index, check) in pipeline.checks.iter().filter(|check| check.input == node.id).enumerate() {
+                let item = Item::new(path, check.origin.offset, Kind::Quarantine, owner, &check.condition.sql, "");
+                plan.counters.push((item, Counter::Condition { stage: format!("{}:checks", node.name), index }));
+            }
+        }
+        plan.contracts(suite, lookup, pipeline);
+        plan
+    }
+
+    /// `pipeline` is that of one of the step's examples.
+    pub(super) fn of_step(suite: &Suite<'_>, path: &str, step: &StepDef, pipeline: Option<&Pipeline>) -> Self {
+        let mut plan = Self::default();
+        let node = pipeline.and_then(|pipeline| Some((pipeline, pipeline.nodes.iter().rfind(|node| node.name == step.name.value)?)));
+        plan.reusable(suite, path, step, node);
+        plan
+    }
+
+    /// The pipeline with its probes. Those that copy a `select` can be left out.
+    pub(super) fn variant(&self, pipeline: &Pipeline, with_selects: bool) -> Pipeline {
+        let mut variant = pipeline.clone();
+        let probes = self.probes.iter().filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
+        let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
+        variant.nodes.extend(probes.zip(ids).map(|(probe, id)| Node { id, ..probe.clone() }));
+        variant
+    }
+
+    fn reusable(&mut self, suite: &Suite<'_>, path: &str, step: &StepDef, node: Option<(&Pipeline, &Node)>) {
+        let owner = &step.display_name();
+        let counter = node.map_or(Counter::Unused, |(_, node)| Counter::Stage(node.name.clone()));
+        self.counters.push((Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""), counter));
+        let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
+        self.body(suite, Site { path, owner, body: &step.body, on_fail, node });
+    }
+
+    fn body(&mut self, suite: &Suite<'_>, site: Site<'_>) {
+        let StepBody { when, then, actions } = site.body;
+        for (guards, guard) in when.iter().enumerate() {
+            self.condition(site, Position { guards, actions: 0 }, &guard.sql, Kind::Guard, ["true", "false"]);
+        }
+        for (actions, block) in actions.iter().enumerate() {
+            let at = Position { guards: when.len(), actions };
+            match &block.action {
+                Action::Assign(assignments) => assignments.iter().for_each(|(_, sql)| self.cases(site, at, sql)),
+                Action::KeepWhere(sql) => self.condition(site, at, sql, Kind::Filter, ["kept", "dropped"]),
+                Action::DropWhere(sql) => self.condition(site, at, sql, Kind::Filter, ["dropped", "kept"]),
+                Action::Query(sql) => self.select(suite, site, sql),
+                Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_) | Action::Broken => {}
+            }
+        }
+        // A test cannot expect that the run fails.
+        for (index, condition) in then.iter().enumerate().filter(|_| site.on_fail != OnFail::Fail) {
+            let kind = if site.on_fail == OnFail::Warn { Kind::Rule } else { Kind::Quarantine };
+            let counter = site.node.map_or(Counter::Unused, |(_, node)| Counter::Condition { stage: stage_of_conditions(node), index });
+            self.counters.push((Item::new(site.path, condition.sql.range.start(), kind, site.owner, &condition.sql.text, ""), counter));
+        }
+    }
+
+    /// `outcomes` are the names for rows for which the condition is true, and for the others.
+    fn condition(&mut self, site: Site<'_>, at: Position, sql: &Sql, kind: Kind, outcomes: [&str; 2]) {
+        let items = outcomes.map(|outcome| Item::new(site.path, sql.range.start(), kind, site.owner, &sql.text, outcome));
+        self.in_step(site, at, format!("case when ({}\n) then 0 else 1 end", sql.text), items.into());
+        self.cases(site, at, sql);
+    }
+
+    fn cases(&mut self, site: Site<'_>, at: Position, sql: &Sql) {
+        for case in branches::find(&sql.text) {
+            self.in_step(site, at, case.taken.clone(), branch_items(site, sql, &case));
+        }
+    }
+
+    /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index of `items`.
+    fn in_step(&mut self, site: Site<'_>, at: Position, taken: String, items: Vec<Item>) {
+        let Some((_, node @ Node { kind: NodeKind::Rows(rows), .. })) = site.node else {
+            return self.counters.extend(items.into_iter().map(|item| (item, Counter::Unused)));
+        };
+        let (when, actions) =
+            (rows.when.iter().take(at.guards).cloned().collect(), rows.actions.iter().take(at.actions).cloned().collect());
+        self.row_probe(node, RowsNode { when, actions, ..rows.clone() }, taken, items);
+    }
+
+    /// Counts the rows after `before` by the value of `taken`, which is an index of `items`.
+    pub(super) fn row_probe(&mut self, near: &Node, mut before: RowsNode, taken: String, items: Vec<Item>) {
+        before.actions.push(RowAction::Assign(vec![(BRANCH.to_owned(), taken)]));
+        let rows = RowsNode { then: conditions(items.len()), on_fail: OnFail::Warn, ..before };
+        self.probe(Node { kind: NodeKind::Rows(rows), ..near.clone() }, items);
+    }
+
+    fn select(&mut self, suite: &Suite<'_>, site: Site<'_>, sql: &Sql) {
+        for case in branches::find(&sql.text) {
+            let items = branch_items(site, sql, &case);
+            let Some((pipeline, node @ Node { kind: NodeKind::Query(query), .. })) = site.node else {
+                self.counters.extend(items.into_iter().map(|item| (item, Counter::Unused)));
+                continue;
+            };
+            let view = |(name, id): &(String, NodeId)| Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()));
+            let views: Vec<(String, Schema)> = query.views.iter().filter_map(view).collect();
+            let Some(sql) = case.queries.into_iter().find(|sql| suite.engine.query(sql, &views, &query.bindings).is_ok()) else {
+                self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible)));
+                continue;
+            };
+            let query = QueryNode { sql, then: conditions(items.len()), on_fail: OnFail::Warn, min_group: None, ..query.clone() };
+            let schema = Schema { columns: vec![Column { name: BRANCH.to_owned(), ty: DataType::Int64, nullable: true }] };
+            self.probe(Node { kind: NodeKind::Query(query), schema, sensitive: Vec::new(), ..node.clone() }, items);
+        }
+    }
+
+    fn probe(&mut self, node: Node, items: Vec<Item>) {
+        let node = Node { name: format!("#probe{}", self.probes.len()), contract: None, ..node };
+        let stage = stage_of_conditions(&node);
+        self.counters.extend(items.into_iter().enumerate().map(|(index, item)| (item, Counter::Condition { stage: stage.clone(), index })));
+        self.probes.push(node);
+    }
+}
+
+/// Each condition is broken by the rows of one branch.
+fn conditions(branches: usize) -> Vec<Condition> {
+    (0..branches)
+        .map(|index| Condition { title: index.to_string(), sql: format!("{} is distinct from {index}", quote_name(BRANCH)) })
+        .collect()
+}
+
+fn stage_of_conditions(node: &Node) -> String {
+    if matches!(node.kind, NodeKind::Query(_)) { format!("{}:then", node.name) } else { node.name.clone() }
+}
+
+fn branch_items(site: Site<'_>, sql: &Sql, case: &branches::Case) -> Vec<Item> {
+    let offset = |within: usize| u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX));
+    case.branches.iter().map(|(within, text)| Item::new(site.path, offset(*within), Kind::Case, site.owner, text, "")).collect()
+}
+
+/// The reusable step that a scenario uses, and its file. As for the compiler, it is in the domain of `domain=`, or else in the same file, or
+/// else in the scenario's domain.
+fn definition(
+    lookup: &dyn Lookup,
+    path: &str,
+    feature: &FeatureFile,
+    scenario: &Scenario,
+    step: &StepUse,
+) -> Option<(Arc<str>, Arc<StepDef>)> {
+    let is_local = step.domain.is_none() && feature.steps.iter().any(|local| local.name.value == step.name.value);
+    let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
+    let is_used = |entry: &Arc<StepEntry>| {
+        let has_version = step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value));
+        has_version && if is_local { *entry.key.path == *path } else { entry.key.domain.as_ref() == domain }
+    };
+    let entry = lookup.steps(&step.name.value).into_iter().find(is_used)?;
+    Some((Arc::clone(&entry.key.path), lookup.step_body(&entry.key)?))
+}

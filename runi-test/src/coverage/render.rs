@@ -1,0 +1,92 @@
+//! Coverage as text, as JSON and as LCOV.
+
+use super::{Coverage, Item, Kind, Share};
+use runi_model::diagnostic::render::repository_path;
+use serde_json::{Map, Value, json};
+use std::fmt::{self, Write as _};
+
+/// The maximum number of characters of SQL in a sentence.
+const SHOWN: usize = 80;
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.1}% ({} of {})", self.percent(), self.covered, self.total)
+    }
+}
+
+impl Item {
+    /// What covers it, as a phrase that continues "no row" or "one row".
+    #[must_use]
+    pub fn event(&self) -> String {
+        let (subject, outcome) = (one_line(&self.subject), one_line(&self.outcome));
+        match self.kind {
+            Kind::Step => format!("reaches the step `{subject}`"),
+            Kind::Guard => format!("makes `{subject}` {outcome}"),
+            Kind::Filter => format!("is {outcome} by `{subject}`"),
+            Kind::Case => format!("takes the branch `{subject}`"),
+            Kind::Route => format!("goes to the sink `{subject}`"),
+            Kind::Rule if !outcome.is_empty() => format!("breaks \"{outcome}\""),
+            Kind::Rule | Kind::Quarantine => format!("breaks `{subject}`"),
+            Kind::Enum => format!("has the value `{outcome}` in `{subject}`"),
+        }
+    }
+}
+
+fn one_line(text: &str) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if line.chars().count() > SHOWN { format!("{line:.SHOWN$}…") } else { line }
+}
+
+impl Coverage {
+    /// What is not covered, and then the share of each file and each kind.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let mut out = String::new();
+        for item in self.uncovered() {
+            let _ = writeln!(out, "{:>10} {}:{}: no row {}", "uncovered", item.path, item.line, item.event());
+        }
+        for item in &self.unmeasured {
+            let _ = writeln!(out, "{:>10} {}:{}: it is unknown whether a row {}", "unmeasured", item.path, item.line, item.event());
+        }
+        for test in &self.uncounted {
+            let _ = writeln!(out, "{:>10} {}: {}", "uncounted", one_line(&test.test), test.reason.replace(['\r', '\n'], " "));
+        }
+        let files = self.files().map(|(path, items)| ("file", path, Share::of(items)));
+        for (what, name, share) in files.chain(self.kinds().map(|(kind, share)| ("kind", kind.as_str(), share))) {
+            let _ = writeln!(out, "{what:>10} {:>5.1}% {:>9}  {name}", share.percent(), format!("{}/{}", share.covered, share.total));
+        }
+        out
+    }
+
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        let kinds: Map<String, Value> = self.kinds().map(|(kind, share)| (kind.as_str().to_owned(), json!(share))).collect();
+        let files: Map<String, Value> = self.files().map(|(path, items)| (path.to_owned(), json!(Share::of(items)))).collect();
+        let Self { items, unmeasured, uncounted } = self;
+        json!({ "total": self.share(None), "kinds": kinds, "files": files, "items": items, "unmeasured": unmeasured, "uncounted": uncounted })
+    }
+
+    /// A tracefile of LCOV. A line is hit if one of its items is covered, and each item other than a step is a branch. `prefix` is the
+    /// workspace's directory in its repository.
+    #[must_use]
+    pub fn to_lcov(&self, prefix: &str) -> String {
+        let mut out = String::new();
+        for (path, items) in self.files() {
+            let _ = writeln!(out, "TN:\nSF:{}", repository_path(prefix, path));
+            let (mut lines, mut found, mut hit) = (String::new(), 0, 0);
+            for items in items.chunk_by(|a, b| a.line == b.line) {
+                let Some(Item { line, rows, .. }) = items.iter().max_by_key(|item| item.rows) else { continue };
+                for (branch, item) in items.iter().filter(|item| item.kind != Kind::Step).enumerate() {
+                    // The branches of a line that was not hit have no count.
+                    let taken = if *rows == 0 { "-".to_owned() } else { item.rows.to_string() };
+                    let _ = writeln!(out, "BRDA:{line},0,{branch},{taken}");
+                }
+                let _ = writeln!(lines, "DA:{line},{rows}");
+                (found, hit) = (found + 1, hit + usize::from(*rows > 0));
+            }
+            let Share { covered, total } = Share::of(items.iter().filter(|item| item.kind != Kind::Step));
+            let _ = writeln!(out, "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record");
+        }
+        out
+    }
+}

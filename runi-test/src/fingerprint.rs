@@ -1,0 +1,126 @@
+//! Digests of everything that decides the outcome of a test, to find the tests that a change touches.
+//!
+//! A scenario counts as it is compiled, with its steps and contracts but without positions. So an edit of a comment, or of another scenario
+//! in the same file, touches nothing.
+
+use crate::suite::{Definition, Suite, Test};
+use runi_lang::ast::{ParamType, StepDef};
+use runi_lang::check::Lookup;
+use runi_lang::workspace::FileTree;
+use runi_model::diagnostic::TextRange;
+use runi_model::ir::{GoldenNode, NodeKind, Pipeline};
+use runi_model::name::MANIFEST;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The maximum number of files and directories that one source reads.
+const MAX_ENTRIES: usize = 10_000;
+
+/// Two tests with the same fingerprint have the same outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fingerprint([u8; 32]);
+
+impl Suite<'_> {
+    /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the workspace, which may be those of a commit.
+    #[must_use]
+    pub fn fingerprints(&self, tests: &[Test<'_>]) -> Vec<Option<Fingerprint>> {
+        let settings = self.workspace.text(MANIFEST);
+        // Many tests have the same scenario, and the same files.
+        let mut scenarios: BTreeMap<String, Option<String>> = BTreeMap::new();
+        let mut files: BTreeMap<String, Option<String>> = BTreeMap::new();
+        let fingerprint = |test: &Test<'_>| {
+            let mut scenario = |pipeline: &Pipeline| scenarios.entry(pipeline.slug.clone()).or_insert_with(|| compiled(pipeline)).clone();
+            let text = self.workspace.text(&test.path)?;
+            let parts = match &test.definition {
+                Definition::ScenarioExample(pipeline, example) => json!([scenario(pipeline)?, part(&text, example.range)?]),
+                Definition::StepExample(step, example) => json!([self.step(step, &text)?, part(&text, example.range)?]),
+                Definition::Golden(pipeline, golden) => {
+                    let data = |path: &str| files.entry(path.to_owned()).or_insert_with(|| self.data(path)).clone();
+                    let data: Vec<String> = paths(pipeline, golden).map(data).collect::<Option<_>>()?;
+                    json!([scenario(pipeline)?, without_positions(serde_json::to_value(golden).ok()?), data])
+                }
+            };
+            Some(Fingerprint(*blake3::hash(json!([test.name, test.path, settings.as_deref(), parts]).to_string().as_bytes()).as_bytes()))
+        };
+        tests.iter().map(fingerprint).collect()
+    }
+
+    /// The text of a reusable step without its examples, and the contracts of its parameters.
+    fn step(&self, step: &StepDef, text: &str) -> Option<Value> {
+        let mut body = part(text, step.range)?.to_owned();
+        for example in &step.examples {
+            body = body.replacen(part(text, example.range)?, "", 1);
+        }
+        let lookup = self.workspace.lookup();
+        let contracts = step.params.iter().filter_map(|param| match &param.ty.value {
+            ParamType::Table(name) => Some(lookup.contract(name).map(|entry| entry.binding.hash.clone())),
+            _ => None,
+        });
+        Some(json!([body.trim_end(), contracts.collect::<Vec<_>>()]))
+    }
+
+    /// The digest of a file or a directory. For a glob, it is that of the directory in which it begins.
+    fn data(&self, path: &str) -> Option<String> {
+        let inside = self.workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
+        if Path::new(inside).has_root() {
+            return None;
+        }
+        let tree = self.workspace.tree().as_ref();
+        let is_literal = tree.stat(inside).is_some();
+        let fixed = inside
+            .split('/')
+            .filter(|name| !matches!(*name, "" | "."))
+            .take_while(|name| is_literal || !name.contains(['*', '?', '[', '{']));
+        digest(tree, fixed.collect::<Vec<_>>().join("/"))
+    }
+}
+
+fn part(text: &str, range: TextRange) -> Option<&str> {
+    text.get(usize::from(range.start())..usize::from(range.end())).map(str::trim)
+}
+
+/// The digest of a pipeline without its goldens.
+fn compiled(pipeline: &Pipeline) -> Option<String> {
+    let value = serde_json::to_value(Pipeline { goldens: Vec::new(), ..pipeline.clone() }).ok()?;
+    Some(blake3::hash(without_positions(value).to_string().as_bytes()).to_string())
+}
+
+fn without_positions(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(without_positions).collect(),
+        Value::Object(fields) => {
+            let fields = fields.into_iter().filter(|(name, value)| name != "origin" || value.get("offset").is_none());
+            Value::Object(fields.map(|(name, value)| (name, without_positions(value))).collect())
+        }
+        other => other,
+    }
+}
+
+/// The paths that a golden reads.
+fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<Item = &'p str> {
+    let sources = pipeline.nodes.iter().filter_map(move |node| match &node.kind {
+        NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => Some(&source.location.path),
+        _ => None,
+    });
+    golden.files().chain(sources).map(String::as_str)
+}
+
+fn digest(tree: &dyn FileTree, start: String) -> Option<String> {
+    let mut hasher = blake3::Hasher::new();
+    let mut open = vec![start];
+    for _ in 0..MAX_ENTRIES {
+        let Some(path) = open.pop() else { return Some(hasher.finalize().to_string()) };
+        let stat = tree.stat(&path);
+        let content = if path.is_empty() || stat.is_some_and(|stat| stat.is_dir) {
+            let names = tree.names(&path).into_iter().filter(|name| name != ".git" && name != runi_state::DIRECTORY);
+            open.extend(names.map(|name| if path.is_empty() { name } else { format!("{path}/{name}") }));
+            String::new()
+        } else {
+            // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
+            tree.read(&path).map_or_else(|_| format!("{stat:?}"), |bytes| blake3::hash(&bytes).to_string())
+        };
+        hasher.update(format!("{path}\0{content}\0").as_bytes());
+    }
+    None
+}
