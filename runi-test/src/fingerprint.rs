@@ -100,7 +100,9 @@ fn without_positions(value: Value) -> Value {
 /// The paths that a golden reads.
 fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<Item = &'p str> {
     let sources = pipeline.nodes.iter().filter_map(move |node| match &node.kind {
-        NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => Some(&source.location.path),
+        NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => {
+            Some(&source.location.path)
+        }
         _ => None,
     });
     golden.files().chain(sources).map(String::as_str)

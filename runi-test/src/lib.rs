@@ -12,6 +12,7 @@ pub mod fill;
 pub mod fingerprint;
 mod golden;
 mod limits;
+pub mod mutants;
 mod parallel;
 pub mod partition;
 pub mod report;

@@ -37,6 +37,7 @@ mod kept_rows;
 mod lineage;
 mod login;
 
+mod mutants;
 mod oracles;
 mod other_workspaces;
 mod packages;

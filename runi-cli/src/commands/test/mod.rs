@@ -4,6 +4,7 @@ mod changed;
 mod changes;
 mod coverage;
 mod formats;
+mod mutants;
 mod update;
 mod watch;
 
@@ -62,11 +63,16 @@ pub(crate) struct TestArgs {
     pub watch: bool,
     #[command(flatten)]
     pub coverage: coverage::CoverageArgs,
+    #[command(flatten)]
+    pub mutation: mutants::MutantArgs,
 }
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.watch {
         return watch::exec(args, global, shell);
+    }
+    if args.mutation.mutants {
+        return mutants::exec(args, global, shell);
     }
     let start = Instant::now();
     args.goldens.check()?;

@@ -1,0 +1,210 @@
+//! Applies a mutant to a pipeline, and checks the types of the result.
+
+use super::clause::schemas;
+use super::facts::{Facts, Typer};
+use super::select::{Select, Views};
+use super::tokens::Tokens;
+use runi_model::contract::{Contract, OnFail};
+use runi_model::ir::{ContractBinding, Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkColumn, SinkNode};
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::{Binding, Bindings, SqlEngine};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// What has a contract.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Holder {
+    Node(usize),
+    Sink(usize),
+}
+
+/// The place of an SQL text in a pipeline. The first index is that of a node, a check or a sink.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Slot {
+    Guard(usize, usize),
+    /// A node, an action, and the assignment in it.
+    Action(usize, usize, usize),
+    Promise(usize, usize),
+    Query(usize),
+    Check(usize),
+    Route(usize),
+    Rule(Holder, usize),
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Edit {
+    Sql(Slot, Range<usize>, String),
+    /// Removes an action of a node.
+    Skip(usize, usize),
+    Contract(Holder, Box<Contract>),
+    /// Removes the mask of a sink's column.
+    Unmask(usize, String),
+}
+
+impl Edit {
+    fn apply(&self, pipeline: &mut Pipeline) -> Option<()> {
+        match self {
+            Self::Sql(slot, bytes, replacement) => {
+                let sql = sql_at(pipeline, *slot)?;
+                *sql = [sql.get(..bytes.start)?, replacement.as_str(), sql.get(bytes.end..)?].concat();
+            }
+            Self::Skip(node, action) => {
+                let NodeKind::Rows(rows) = &mut pipeline.nodes.get_mut(*node)?.kind else { return None };
+                *rows.actions.get_mut(*action)? = RowAction::DropColumns(Vec::new());
+            }
+            Self::Contract(holder, contract) => *contract_at(pipeline, *holder)? = Contract::clone(contract),
+            Self::Unmask(sink, name) => {
+                let sink = pipeline.sinks.get_mut(*sink)?;
+                let column = sink.columns.iter_mut().find(|column| column.name == *name)?;
+                column.ty = sink.contract.as_ref()?.contract.field(name)?.ty.clone();
+                column.mask = None;
+            }
+        }
+        Some(())
+    }
+}
+
+/// The contract keeps its hash. Otherwise a golden of the quarantine would notice every change.
+fn contract_at(pipeline: &mut Pipeline, holder: Holder) -> Option<&mut Contract> {
+    let binding = match holder {
+        Holder::Sink(at) => &mut pipeline.sinks.get_mut(at)?.contract,
+        Holder::Node(at) => match pipeline.nodes.get_mut(at)? {
+            Node { kind: NodeKind::Source(source), .. } => &mut source.contract,
+            Node { contract, .. } => contract,
+        },
+    };
+    Some(&mut Arc::make_mut(binding.as_mut()?).contract)
+}
+
+fn sql_at(pipeline: &mut Pipeline, slot: Slot) -> Option<&mut String> {
+    let node = match slot {
+        Slot::Check(at) => return Some(&mut pipeline.checks.get_mut(at)?.condition.sql),
+        Slot::Route(at) => return if let Route::When(sql) = &mut pipeline.sinks.get_mut(at)?.route { Some(sql) } else { None },
+        Slot::Rule(holder, at) => return Some(&mut contract_at(pipeline, holder)?.rules.get_mut(at)?.sql),
+        Slot::Guard(node, _) | Slot::Action(node, ..) | Slot::Promise(node, _) | Slot::Query(node) => node,
+    };
+    Some(match (&mut pipeline.nodes.get_mut(node)?.kind, slot) {
+        (NodeKind::Rows(rows), Slot::Guard(_, at)) => &mut rows.when.get_mut(at)?.sql,
+        (NodeKind::Rows(rows), Slot::Promise(_, at)) => &mut rows.then.get_mut(at)?.sql,
+        (NodeKind::Rows(rows), Slot::Action(_, action, at)) => match rows.actions.get_mut(action)? {
+            RowAction::Assign(assignments) => &mut assignments.get_mut(at)?.1,
+            RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => sql,
+            _ => return None,
+        },
+        (NodeKind::Query(query), Slot::Promise(_, at)) => &mut query.then.get_mut(at)?.sql,
+        (NodeKind::Query(query), Slot::Query(_)) => &mut query.sql,
+        _ => return None,
+    })
+}
+
+/// The views of a query with their facts, also under the names of table parameters.
+pub(super) fn views(query: &QueryNode, facts: impl Fn(usize) -> Option<Facts>) -> Option<Views> {
+    let mut views: Views = query.views.iter().map(|(name, node)| Some((name.clone(), facts(node.index())?))).collect::<Option<_>>()?;
+    for (parameter, binding) in &query.bindings {
+        let Binding::Table(table) = binding else { continue };
+        let passed = views.iter().find(|(name, _)| name == table).map(|(_, facts)| (format!("${parameter}"), facts.clone()));
+        views.extend(passed);
+    }
+    Some(views)
+}
+
+/// The facts of the rows of a query before its `@then`. `None` if it has a type error.
+pub(super) fn query_result(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Facts> {
+    let typed = typer.engine.query(sql, &schemas(views), typer.bindings).ok()?;
+    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
+    let (schema, tokens) = (Schema { columns: columns.collect() }, Tokens::new(sql));
+    if schema.names().enumerate().any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name)) {
+        return None;
+    }
+    Some(match Select::parts(&tokens, views, 0).as_deref() {
+        Some([only]) => only.result(schema),
+        _ => Facts::new(schema),
+    })
+}
+
+/// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if it has a type error.
+pub(super) fn output(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) -> Option<Facts>) -> Option<Facts> {
+    match &node.kind {
+        NodeKind::Source(_) => Some(Facts::of_types(&node.schema)),
+        NodeKind::Rows(rows) => facts(rows.input.index())?.through(Typer { engine, bindings: &rows.bindings }, rows),
+        NodeKind::Query(query) => {
+            let typer = Typer { engine, bindings: &query.bindings };
+            let result = query_result(typer, &query.sql, &views(query, facts)?)?;
+            if !query.then.iter().all(|promise| result.is_condition(typer, &promise.sql)) {
+                return None;
+            }
+            let enforced = query.then.iter().filter(|_| query.on_fail != OnFail::Warn);
+            Some(enforced.fold(result, |facts, promise| facts.promising(typer, &promise.sql)))
+        }
+    }
+}
+
+pub(super) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
+    if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
+}
+
+/// The pipeline with the edits. `None` if it has a type error: the compiler would find such a mistake, so it says nothing about the tests.
+pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]) -> Option<Pipeline> {
+    let mut mutant = original.clone();
+    edits.iter().try_for_each(|edit| edit.apply(&mut mutant))?;
+    let plain = |pipeline: &Pipeline, at: usize| Some(Facts::new(pipeline.nodes.get(at)?.schema.clone()));
+    let types = |schema: &Schema| schema.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect::<Vec<_>>();
+    let mut has_new_types = false;
+    for (at, old) in original.nodes.iter().enumerate() {
+        let new = mutant.nodes.get(at)?;
+        if new == old && !has_new_types {
+            continue;
+        }
+        let schema = output(engine, new, |at| plain(&mutant, at))?.schema;
+        let differs = output(engine, old, |at| plain(original, at)).is_none_or(|old| types(&old.schema) != types(&schema));
+        if let Some(binding) = contract_of(new).filter(|_| differs || contract_of(new) != contract_of(old)) {
+            check_contract(engine, &binding.contract, &schema, &old.schema)?;
+        }
+        if differs {
+            has_new_types = true;
+            mutant.nodes.get_mut(at)?.schema = schema;
+        }
+    }
+    let typer = Typer { engine, bindings: &original.variables };
+    for check in &mutant.checks {
+        plain(&mutant, check.input.index())?.is_condition(typer, &check.condition.sql).then_some(())?;
+    }
+    for sink in mutant.sinks.iter_mut().filter(|sink| sink.route != Route::Invalid) {
+        let input = sink.input.index();
+        retype_sink(typer, sink, &mutant.nodes.get(input)?.schema, &original.nodes.get(input)?.schema)?;
+    }
+    Some(mutant)
+}
+
+/// Checks that the rules are conditions, and that the fields still have fitting columns.
+fn check_contract(engine: &dyn SqlEngine, contract: &Contract, new: &Schema, old: &Schema) -> Option<()> {
+    let fits = contract.fields.iter().all(|field| match (old.get(&field.name), new.get(&field.name)) {
+        (Some(old), Some(new)) => old.ty == new.ty || (old.ty.is_textual() && new.ty.is_textual()) || engine.widens(&new.ty, &field.ty),
+        (old, _) => old.is_none(),
+    });
+    let (rows, typer) = (Facts::new(contract.schema()), Typer { engine, bindings: &Bindings::new() });
+    (fits && contract.rules.iter().all(|rule| rows.is_condition(typer, &rule.sql))).then_some(())
+}
+
+fn retype_sink(typer: Typer<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema) -> Option<()> {
+    if let Route::When(sql) = &sink.route {
+        Facts::new(new.clone()).is_condition(typer, sql).then_some(())?;
+    }
+    match &sink.contract {
+        Some(binding) => check_contract(typer.engine, &binding.contract, new, old)?,
+        None if new != old => {
+            let column = |column: &Column| SinkColumn {
+                name: column.name.clone(),
+                ty: column.ty.clone(),
+                nullable: true,
+                mask: None,
+                category: None,
+            };
+            sink.columns = new.columns.iter().map(column).collect();
+        }
+        None => {}
+    }
+    // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not break the writer.
+    sink.columns.iter_mut().for_each(|column| column.nullable = true);
+    Some(())
+}

@@ -1,0 +1,224 @@
+//! What is known about all rows at one point of a pipeline. In case of doubt, nothing is known.
+
+use super::tokens::Tokens;
+use runi_lang::check::is_never_null;
+use runi_model::contract::{Contract, Field, OnFail, Reference, ValueRange};
+use runi_model::ir::{RowAction, RowsNode};
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::{Bindings, Canonical, Conjunct, SqlEngine, TypedExpr, quote_name};
+use runi_model::types::DataType;
+
+/// The engine, and the parameters of the SQL at hand.
+#[derive(Clone, Copy)]
+pub(super) struct Typer<'a> {
+    pub(super) engine: &'a dyn SqlEngine,
+    pub(super) bindings: &'a Bindings,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Facts {
+    pub(super) schema: Schema,
+    /// Conditions that are false for no row, with the columns that they read.
+    holds: Vec<(Conjunct, Vec<String>)>,
+    /// Sets of columns that have no nulls and no duplicates.
+    pub(super) keys: Vec<Vec<String>>,
+    /// Fields of earlier contracts whose rules the values keep.
+    pub(super) fields: Vec<Field>,
+    pub(super) references: Vec<Reference>,
+    /// The contract of the source, if these are all of its valid rows. References to the contract find their values in them.
+    pub(super) source_of: Option<String>,
+}
+
+impl Facts {
+    pub(super) fn new(schema: Schema) -> Self {
+        Self { schema, ..Self::default() }
+    }
+
+    pub(super) fn typed(&self, typer: Typer<'_>, sql: &str) -> Option<TypedExpr> {
+        typer.engine.expr(sql, &self.schema, typer.bindings).ok()
+    }
+
+    pub(super) fn form(&self, typer: Typer<'_>, sql: &str) -> Option<Canonical> {
+        typer.engine.canonical_expr(sql, &self.schema, typer.bindings)
+    }
+
+    pub(super) fn is_condition(&self, typer: Typer<'_>, sql: &str) -> bool {
+        self.typed(typer, sql).is_some_and(|typed| matches!(typed.ty, DataType::Boolean | DataType::Null))
+    }
+
+    pub(super) fn never_null(&self, typer: Typer<'_>, sql: &str) -> bool {
+        self.typed(typer, sql).is_some_and(|typed| !typed.nullable)
+    }
+
+    pub(super) fn never_false(&self, typer: Typer<'_>, sql: &str) -> bool {
+        let tokens = Tokens::new(sql);
+        let alternatives = tokens.split(&(0..tokens.len()), &["or"]);
+        if alternatives.len() > 1 && alternatives.iter().any(|part| self.never_false(typer, tokens.text(part))) {
+            return true;
+        }
+        let (Some(typed), Some(wanted)) = (self.typed(typer, sql), self.form(typer, sql)) else { return false };
+        let present = typed.reads.iter().filter(|(name, _)| self.schema.get(name).is_some_and(|column| !column.nullable));
+        let evident = present.map(|(name, _)| format!("{} is not null", quote_name(name))).chain(["true".to_owned()]);
+        let evident = evident.filter_map(|sql| self.form(typer, &sql)).flat_map(|form| form.conjuncts);
+        let conjuncts = self.holds.iter().map(|(conjunct, _)| conjunct.clone()).chain(evident).collect();
+        Canonical { form: String::new(), unordered: String::new(), conjuncts }.implies(&wanted)
+    }
+
+    pub(super) fn always(&self, typer: Typer<'_>, sql: &str) -> bool {
+        self.never_null(typer, sql) && self.never_false(typer, sql)
+    }
+
+    pub(super) fn has_key(&self, columns: &[impl AsRef<str>]) -> bool {
+        self.keys.iter().any(|key| key.iter().all(|part| columns.iter().any(|column| column.as_ref() == part)))
+    }
+
+    /// The facts of the rows for which a condition is true.
+    pub(super) fn assuming(self, typer: Typer<'_>, sql: &str) -> Self {
+        let present = self.typed(typer, sql).map(|typed| typed.proves_not_null).unwrap_or_default();
+        self.promising(typer, sql).with_values_in(|name| present.iter().any(|column| column == name))
+    }
+
+    /// The facts of the rows for which a condition is not false.
+    pub(super) fn promising(mut self, typer: Typer<'_>, sql: &str) -> Self {
+        let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else { return self };
+        let reads: Vec<String> = typed.reads.into_iter().map(|(name, _)| name).collect();
+        self.holds.extend(form.conjuncts.into_iter().map(|conjunct| (conjunct, reads.clone())));
+        self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name))
+    }
+
+    pub(super) fn with_values_in(mut self, has_value: impl Fn(&str) -> bool) -> Self {
+        self.schema.columns.iter_mut().filter(|column| has_value(&column.name)).for_each(|column| column.nullable = false);
+        self
+    }
+
+    /// The facts of the rows that a contract lets pass.
+    pub(super) fn keeping(mut self, typer: Typer<'_>, contract: &Contract) -> Self {
+        let is_enforced = |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
+        self = self.with_values_in(|name| is_never_null(contract, name));
+        for field in &contract.fields {
+            let mut field = field.clone();
+            let rules = &mut field.rules;
+            rules.range.take_if(|range| !is_enforced(range.on_fail));
+            rules.length.take_if(|range| !is_enforced(range.on_fail));
+            rules.matches.take_if(|(_, on_fail)| !is_enforced(*on_fail));
+            rules.format.take_if(|(_, on_fail)| !is_enforced(*on_fail));
+            if let Some(range) = &field.rules.range {
+                self = self.promising(typer, &range_sql(&field, range));
+            }
+            self.fields.push(field);
+        }
+        for rule in contract.rules.iter().filter(|rule| is_enforced(rule.on_fail)) {
+            self = self.promising(typer, &rule.sql);
+        }
+        self.references.extend(contract.references.iter().filter(|reference| is_enforced(reference.on_fail)).cloned());
+        for key in contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref())) {
+            if is_enforced(key.on_fail) && key.columns.iter().all(|name| self.schema.get(name).is_some_and(|column| !column.nullable)) {
+                self.keys.push(key.columns.clone());
+            }
+        }
+        self
+    }
+
+    /// Knows only the types.
+    pub(super) fn of_types(schema: &Schema) -> Self {
+        Self::new(Schema { columns: schema.columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect() })
+    }
+
+    /// Forgets everything about the columns whose values may change.
+    pub(super) fn only(mut self, stays: impl Fn(&str) -> bool) -> Self {
+        self.holds.retain(|(_, reads)| reads.iter().all(|name| stays(name)));
+        self.keys.retain(|key| key.iter().all(|name| stays(name)));
+        self.references.retain(|reference| stays(&reference.column));
+        self.fields.retain(|field| stays(&field.name));
+        self
+    }
+
+    /// Adds the facts about the values of other columns.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.holds.extend(other.holds);
+        self.fields.extend(other.fields);
+        self.references.extend(other.references);
+    }
+
+    /// The facts of the chosen rows after an action. `None` if it has a type error.
+    pub(super) fn after(&self, typer: Typer<'_>, action: &RowAction) -> Option<Self> {
+        let mut next = self.clone().only(|name| !changes(action, name));
+        let columns = &mut next.schema.columns;
+        let all_exist = |names: &[String]| names.iter().all(|name| self.schema.get(name).is_some());
+        match action {
+            RowAction::Assign(assignments) => {
+                for (name, sql) in assignments {
+                    let typed = self.typed(typer, sql)?;
+                    let column = Column { name: name.clone(), ty: typed.ty, nullable: typed.nullable };
+                    match columns.iter_mut().find(|old| old.name == *name) {
+                        Some(old) if column.ty == DataType::Null => old.nullable = true,
+                        Some(old) => *old = column,
+                        None => columns.push(column),
+                    }
+                }
+            }
+            RowAction::Rename(pairs) => {
+                for (old, new) in pairs {
+                    let at = self.schema.names().position(|name| name == old)?;
+                    columns.get_mut(at)?.name.clone_from(new);
+                }
+            }
+            RowAction::DropColumns(names) if all_exist(names) => columns.retain(|column| !names.contains(&column.name)),
+            RowAction::KeepColumns(names) => *columns = names.iter().map(|name| self.schema.get(name).cloned()).collect::<Option<_>>()?,
+            RowAction::KeepWhere(sql) if self.is_condition(typer, sql) => return Some(next.assuming(typer, sql)),
+            RowAction::DropWhere(sql) if self.is_condition(typer, sql) => return Some(next.promising(typer, &format!("not ({sql}\n)"))),
+            _ => return None,
+        }
+        Some(next)
+    }
+
+    /// The facts of the chosen rows of a step before each action, and after the last one. `None` if it has a type error.
+    pub(super) fn within(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
+        if !rows.when.iter().all(|guard| self.is_condition(typer, &guard.sql)) {
+            return None;
+        }
+        let mut all = vec![rows.when.iter().fold(self.clone(), |facts, guard| facts.assuming(typer, &guard.sql))];
+        for action in &rows.actions {
+            all.push(all.last()?.after(typer, action)?);
+        }
+        Some(all)
+    }
+
+    /// The facts of all rows after a step, before its contract. `None` if it has a type error.
+    pub(super) fn through(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Self> {
+        let mut chosen = self.within(typer, rows)?.pop()?;
+        if !rows.then.iter().all(|promise| chosen.is_condition(typer, &promise.sql)) {
+            return None;
+        }
+        if rows.when.is_empty() && rows.on_fail != OnFail::Warn {
+            return Some(rows.then.iter().fold(chosen, |facts, promise| facts.promising(typer, &promise.sql)));
+        }
+        // Some rows pass as they are.
+        for column in &mut chosen.schema.columns {
+            column.nullable |= self.schema.get(&column.name).is_none_or(|old| old.nullable);
+        }
+        Some(Self { schema: chosen.schema, ..self.clone() }.only(|name| !rows.actions.iter().any(|action| changes(action, name))))
+    }
+}
+
+/// Whether a name has other values after an action, or none.
+fn changes(action: &RowAction, name: &str) -> bool {
+    match action {
+        RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == name),
+        RowAction::Rename(pairs) => pairs.iter().any(|(old, new)| old == name || new == name),
+        RowAction::DropColumns(names) => names.iter().any(|dropped| dropped == name),
+        RowAction::KeepColumns(names) => !names.iter().any(|kept| kept == name),
+        RowAction::DropWhere(_) | RowAction::KeepWhere(_) => false,
+    }
+}
+
+/// A `@range` as a condition.
+pub(super) fn range_sql(field: &Field, range: &ValueRange) -> String {
+    let (name, equal) = (quote_name(&field.name), if range.exclusive { "" } else { "=" });
+    let limits = [(">", &range.min), ("<", &range.max)].into_iter().filter_map(|(sign, limit)| {
+        let limit = limit.as_ref()?;
+        let limit = if field.ty.is_numeric() { limit.clone() } else { format!("'{}'", limit.trim_matches(['\'', '"'])) };
+        Some(format!("{name} {sign}{equal} {limit}"))
+    });
+    limits.collect::<Vec<_>>().join(" and ")
+}

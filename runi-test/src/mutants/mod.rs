@@ -1,0 +1,309 @@
+//! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test notices (ADR 0067).
+//!
+//! ```text
+//! sites, contracts   the parts of a pipeline that can change, and their places in the files
+//! tokens, operators  the changes of an SQL text
+//! facts, select      what is known about the rows at each point
+//! clause             proves that a change has no effect
+//! edit               applies a change, and checks the types
+//! ```
+
+mod clause;
+mod contracts;
+mod edit;
+mod facts;
+mod operators;
+mod report;
+mod select;
+mod sites;
+mod tokens;
+
+pub use report::{Counts, Report, Survivor, Untested};
+
+use crate::case::Case;
+use crate::partition::Partition;
+use crate::report::{Outcome, TestResult};
+use crate::suite::{Definition, Selection, Suite, Test};
+use edit::{Edit, mutate};
+use runi_lang::workspace::manifest::PACKAGES;
+use runi_model::diagnostic::render::LineIndex;
+use runi_model::diagnostics::run::{ENGINE_FAILED, IO_FAILED};
+use runi_model::ir::Pipeline;
+use runi_model::sql::SqlEngine;
+use sites::{Change, Finder, Site, Source};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
+
+/// Whether a range of bytes in a file is to be mutated.
+pub type Touched<'a> = &'a dyn Fn(&str, Range<usize>) -> bool;
+
+/// A pipeline with its tests: a scenario, or one example of a reusable step.
+struct Subject {
+    pipeline: Pipeline,
+    /// Indices of tests.
+    tests: Vec<usize>,
+    sites: Vec<Site>,
+    is_selected: bool,
+}
+
+/// What a mutant does to one subject.
+#[derive(Default)]
+struct Effect {
+    edits: Vec<Edit>,
+    /// Whether some edit is not known to be equivalent.
+    matters: bool,
+}
+
+/// A test that passes without mutants.
+struct Prepared {
+    name: String,
+    case: Case,
+    /// Fast tests run first.
+    nanos: u128,
+}
+
+enum Verdict {
+    Caught,
+    /// With the indices of the tests that passed.
+    Survived(BTreeSet<usize>),
+    Untested,
+    Equivalent,
+    Invalid,
+}
+
+/// The mutants of a workspace, ready to run.
+pub struct Mutants<'a> {
+    suite: Suite<'a>,
+    subjects: Vec<Subject>,
+    tests: BTreeMap<usize, Prepared>,
+    /// The effects by the index of the subject.
+    mutants: Vec<(Change, BTreeMap<usize, Effect>)>,
+    untested: Vec<Untested>,
+}
+
+impl<'a> Mutants<'a> {
+    /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that these scenarios use. All tests that reach
+    /// a mutant judge it, also those that are not selected.
+    ///
+    /// # Errors
+    /// The results of the tests that fail without a mutant.
+    pub fn find(suite: Suite<'a>, selection: &Selection, touched: Touched<'_>) -> Result<Self, Vec<TestResult>> {
+        let tests = suite.tests(&Selection::default());
+        let mut cases = BTreeMap::new();
+        let mut subjects = subjects(&suite, selection, &tests, &mut cases);
+        let place = |site: &Site| (site.path.clone(), site.bytes.start, site.bytes.end);
+        let mut wanted = BTreeSet::new();
+        for subject in &subjects {
+            let is_selected = |site: &&Site| subject.is_selected || site.step.as_ref().is_some_and(|step| selection.has_step(step));
+            wanted.extend(subject.sites.iter().filter(is_selected).filter(|site| touched(&site.path, site.bytes.clone())).map(place));
+        }
+        subjects.iter_mut().for_each(|subject| subject.sites.retain(|site| wanted.contains(&place(site))));
+        subjects.retain(|subject| !subject.sites.is_empty());
+        let mut untested = untested_steps(&suite, selection, touched, &subjects);
+        untested.extend(subjects.iter().filter(|subject| subject.is_selected && subject.tests.is_empty()).map(|subject| {
+            let Pipeline { slug, origin, .. } = &subject.pipeline;
+            Untested { kind: "scenario", name: slug.clone(), path: origin.path.clone(), line: origin.line as usize }
+        }));
+
+        // An example that cannot be prepared has no subject.
+        let is_broken = |at: &usize| matches!(tests.get(*at), Some(Test { definition: Definition::StepExample(step, _), .. }) if selection.has_step(&step.name.value));
+        let broken: Vec<usize> = (0..tests.len()).filter(|at| is_broken(at) && !cases.contains_key(at)).collect();
+        let needed = subjects.iter().flat_map(|subject| &subject.tests).chain(&broken).filter_map(|at| Some((*at, tests.get(*at)?)));
+        let tests = prepare(&suite, needed.collect(), cases)?;
+
+        let sites: Vec<(usize, &Site)> =
+            subjects.iter().enumerate().flat_map(|(at, subject)| subject.sites.iter().map(move |site| (at, site))).collect();
+        let engine = suite.engine;
+        let mut mutants: BTreeMap<Change, BTreeMap<usize, Effect>> = BTreeMap::new();
+        for ((subject, _), mut variants) in sites.iter().zip(in_parallel(&sites, |(_, site)| site.variants(engine))) {
+            // Two operators can propose the same text.
+            let mut seen = BTreeSet::new();
+            variants.retain(|variant| seen.insert(Change { operator: "", ..variant.change.clone() }));
+            for variant in variants {
+                let effect = mutants.entry(variant.change).or_default().entry(*subject).or_default();
+                effect.edits.push(variant.edit);
+                effect.matters |= !variant.is_equivalent;
+            }
+        }
+        Ok(Self { suite, subjects, tests, mutants: mutants.into_iter().collect(), untested })
+    }
+
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.mutants.len()
+    }
+
+    pub fn keep_only(&mut self, partition: Partition) {
+        self.mutants.retain(|(change, _)| partition.has(&format!("{}:{}:{}", change.path, change.start, change.replacement)));
+    }
+
+    /// Runs the tests for each mutant, and calls `progress` after each.
+    ///
+    /// # Errors
+    /// A file cannot be read or written. This must not count as a test that notices a mutant.
+    pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, String> {
+        let Self { suite, subjects, tests, mutants, untested } = self;
+        let engine = suite.engine;
+        let verdicts = in_parallel(&mutants, |(_, effects)| {
+            let verdict = judge(engine, &subjects, &tests, effects);
+            progress();
+            verdict
+        });
+        let mut report = Report { untested, ..Report::default() };
+        for ((change, _), verdict) in mutants.iter().zip(verdicts) {
+            match verdict? {
+                Verdict::Caught => report.counts.caught += 1,
+                Verdict::Untested => report.counts.untested += 1,
+                Verdict::Equivalent => report.counts.equivalent += 1,
+                Verdict::Invalid => report.counts.invalid += 1,
+                Verdict::Survived(passed) => {
+                    report.counts.survived += 1;
+                    let names = passed.iter().filter_map(|at| Some(tests.get(at)?.name.clone())).collect();
+                    report.survivors.push(Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), names));
+                }
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index of the test.
+fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases: &mut BTreeMap<usize, Case>) -> Vec<Subject> {
+    let lookup = suite.workspace.lookup();
+    let sites = |pipeline: &Pipeline, source: &Source<'_>| {
+        let mut sites = Finder::new(suite.workspace, &lookup, suite.engine, pipeline).find(source);
+        sites.retain(|site| !is_in_package(suite, &site.path));
+        sites
+    };
+    let mut subjects = Vec::new();
+    let mut of_scenarios: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (at, test) in tests.iter().enumerate() {
+        match &test.definition {
+            Definition::Golden(pipeline, _) | Definition::ScenarioExample(pipeline, _) => {
+                of_scenarios.entry(&pipeline.slug).or_default().push(at)
+            }
+            Definition::StepExample(step, _) => {
+                let Ok(case) = suite.case(test) else { continue };
+                let sites = sites(&case.pipeline, &Source::Step(&test.path, step));
+                subjects.push(Subject { pipeline: case.pipeline.clone(), tests: vec![at], sites, is_selected: false });
+                cases.insert(at, case);
+            }
+        }
+    }
+    for pipeline in suite.pipelines {
+        let Some(feature) = lookup.feature(&pipeline.origin.path) else { continue };
+        let Some(scenario) = feature.scenarios.iter().find(|scenario| scenario.name.value == pipeline.scenario) else { continue };
+        subjects.push(Subject {
+            pipeline: pipeline.clone(),
+            tests: of_scenarios.remove(pipeline.slug.as_str()).unwrap_or_default(),
+            sites: sites(pipeline, &Source::Scenario(scenario)),
+            is_selected: selection.has_scenario(&pipeline.scenario),
+        });
+    }
+    subjects
+}
+
+/// The tests of a package are the business of its authors.
+fn is_in_package(suite: &Suite<'_>, path: &str) -> bool {
+    suite.workspace.manifest().packages.keys().any(|name| path.starts_with(&format!("{PACKAGES}/{name}/")))
+}
+
+/// The reusable steps without examples that no tested scenario uses.
+fn untested_steps(suite: &Suite<'_>, selection: &Selection, touched: Touched<'_>, subjects: &[Subject]) -> Vec<Untested> {
+    let (lookup, mut untested) = (suite.workspace.lookup(), Vec::new());
+    let tested = subjects.iter().filter(|subject| !subject.tests.is_empty()).flat_map(|subject| &subject.sites);
+    let tested: BTreeSet<(&str, usize)> = tested.map(|site| (site.path.as_str(), site.bytes.start)).collect();
+    for path in suite.workspace.paths().filter(|path| path.ends_with(".dsl") && !is_in_package(suite, path)) {
+        let (Some(feature), Some(text)) = (lookup.feature(path), suite.workspace.text(path)) else { continue };
+        for step in feature.steps.iter().filter(|step| step.examples.is_empty() && selection.has_step(&step.name.value)) {
+            let Range { start, end } = Range::<usize>::from(step.range);
+            if step.body.sql().any(|sql| touched(path, sql.range.into())) && tested.range((path, start)..(path, end)).next().is_none() {
+                let line = LineIndex::new(&text).position(step.name.range.start()).line;
+                untested.push(Untested { kind: "step", name: step.display_name(), path: path.to_owned(), line });
+            }
+        }
+    }
+    untested
+}
+
+/// Prepares each test once, and runs it without mutants. Returns the results of those that fail.
+fn prepare(
+    suite: &Suite<'_>,
+    tests: BTreeMap<usize, &Test<'_>>,
+    mut cases: BTreeMap<usize, Case>,
+) -> Result<BTreeMap<usize, Prepared>, Vec<TestResult>> {
+    let cases: Vec<Option<Case>> = tests.iter().map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok())).collect();
+    let times = in_parallel(&cases, |case| {
+        let (case, start) = (case.as_ref()?, Instant::now());
+        matches!(case.run(&case.pipeline, false), Outcome::Passed).then(|| start.elapsed().as_nanos())
+    });
+    let (mut prepared, mut failed) = (BTreeMap::new(), Vec::new());
+    for (((at, test), case), nanos) in tests.into_iter().zip(cases).zip(times) {
+        if let Some((case, nanos)) = case.zip(nanos) {
+            prepared.insert(at, Prepared { name: test.name.clone(), case, nanos });
+        } else {
+            failed.push(suite.run_test(test, false));
+        }
+    }
+    if failed.is_empty() { Ok(prepared) } else { Err(failed) }
+}
+
+/// Runs the tests that reach a mutant, until one notices it.
+fn judge(
+    engine: &dyn SqlEngine,
+    subjects: &[Subject],
+    tests: &BTreeMap<usize, Prepared>,
+    effects: &BTreeMap<usize, Effect>,
+) -> Result<Verdict, String> {
+    if effects.values().all(|effect| !effect.matters) {
+        return Ok(Verdict::Equivalent);
+    }
+    let mut runs = Vec::new();
+    for (subject, effect) in
+        effects.iter().filter(|(_, effect)| effect.matters).filter_map(|(at, effect)| Some((subjects.get(*at)?, effect)))
+    {
+        let Some(pipeline) = mutate(engine, &subject.pipeline, &effect.edits) else { return Ok(Verdict::Invalid) };
+        runs.extend(subject.tests.iter().filter_map(|at| Some((*at, tests.get(at)?, pipeline.clone()))));
+    }
+    runs.sort_by_key(|(_, test, _)| test.nanos);
+    let mut is_invalid = false;
+    for (_, test, pipeline) in &runs {
+        match test.case.run(pipeline, false) {
+            Outcome::Passed => {}
+            Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => return Err(message),
+            // The engine cannot plan it.
+            Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => is_invalid = true,
+            _ => return Ok(Verdict::Caught),
+        }
+    }
+    Ok(match (is_invalid, runs.is_empty()) {
+        (true, _) => Verdict::Invalid,
+        (_, true) => Verdict::Untested,
+        _ => Verdict::Survived(runs.iter().map(|(at, ..)| *at).collect()),
+    })
+}
+
+/// Maps items on several threads, in order. These are not threads of rayon, because a run waits for work that it gives to those.
+fn in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    // A run also waits for the disk, so there are more threads than cores.
+    let threads = (std::thread::available_parallelism().map_or(1, usize::from) * 2).min(items.len());
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let take = || Some(next.fetch_add(1, Relaxed)).and_then(|at| Some((at, map(items.get(at)?))));
+        std::iter::from_fn(take).collect::<Vec<_>>()
+    };
+    let mut results = std::thread::scope(|scope| {
+        // This thread works too, so it does no harm if the system refuses another one.
+        let spawn = |_| std::thread::Builder::new().stack_size(8 << 20).spawn_scoped(scope, work).ok();
+        let others: Vec<_> = (1..threads).filter_map(spawn).collect();
+        let mut results = work();
+        for other in others {
+            results.extend(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        }
+        results
+    });
+    results.sort_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, result)| result).collect()
+}

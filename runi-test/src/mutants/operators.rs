@@ -1,0 +1,393 @@
+//! The changes of an SQL text. An operator may propose a text that is not valid, because each mutant is type-checked.
+
+use super::tokens::{BETWEEN_AND, Kind, Span, Tokens};
+use std::ops::Range;
+
+/// A change of an SQL text.
+pub(super) struct Patch {
+    pub(super) operator: &'static str,
+    /// The token that caused it.
+    pub(super) at: usize,
+    pub(super) bytes: Range<usize>,
+    pub(super) replacement: String,
+    pub(super) harmless_if: Option<Claim>,
+}
+
+impl Patch {
+    pub(super) fn apply(&self, sql: &str) -> String {
+        [sql.get(..self.bytes.start).unwrap_or_default(), &self.replacement, sql.get(self.bytes.end..).unwrap_or_default()].concat()
+    }
+}
+
+/// A statement about the rows, under which a change has no effect.
+pub(super) enum Claim {
+    /// Two comparisons of the same values are both never false, or both never true.
+    Agree(String, String),
+    /// A condition follows from the others in its `and`. In a filter, false and null are the same.
+    Implied {
+        condition: String,
+        others: String,
+        is_filter: bool,
+    },
+    Always(String),
+    NeverFalse(String),
+    NotNull(String),
+    /// These expressions include a key.
+    Key(Vec<Span>),
+    /// The `select` has no duplicates without its `distinct`.
+    UniqueRows,
+    /// The parts of a `union` have no duplicates and no common rows.
+    DisjointParts,
+    /// The join finds a partner for each row on its left.
+    Partners,
+}
+
+/// Functions, the operator, and the function that replaces each.
+const SWAPS: &[(&str, &str, &str)] = &[
+    ("sum", "aggregate", "max"),
+    ("max", "aggregate", "min"),
+    ("min", "aggregate", "max"),
+    ("avg", "aggregate", "sum"),
+    ("bool_and", "aggregate", "bool_or"),
+    ("bool_or", "aggregate", "bool_and"),
+    ("least", "function", "greatest"),
+    ("greatest", "function", "least"),
+    ("floor", "function", "ceil"),
+    ("ceil", "function", "floor"),
+    ("row_number", "window", "rank"),
+    ("rank", "window", "dense_rank"),
+    ("dense_rank", "window", "rank"),
+    ("lag", "window", "lead"),
+    ("lead", "window", "lag"),
+    ("first_value", "window", "last_value"),
+    ("last_value", "window", "first_value"),
+];
+
+/// The tokens that end a comparison.
+const LOGICAL: &[&str] = &["and", "or"];
+
+pub(super) fn patches(tokens: &Tokens<'_>) -> Vec<Patch> {
+    let mut patches = Vec::new();
+    for at in 0..tokens.len() {
+        let mut place = Place { tokens, at, patches: &mut patches };
+        place.comparison();
+        place.negation();
+        place.conditions();
+        place.arithmetic();
+        place.literal();
+        place.call();
+        place.case();
+        place.rows();
+        place.order();
+        place.column();
+    }
+    patches
+}
+
+/// One token, at which operators look.
+struct Place<'p, 't> {
+    tokens: &'p Tokens<'t>,
+    at: usize,
+    patches: &'p mut Vec<Patch>,
+}
+
+impl Place<'_, '_> {
+    fn replace(&mut self, operator: &'static str, span: &Span, replacement: impl Into<String>, harmless_if: Option<Claim>) {
+        if !span.is_empty() {
+            self.patches.push(Patch {
+                operator,
+                at: self.at,
+                bytes: self.tokens.bytes(span),
+                replacement: replacement.into(),
+                harmless_if,
+            });
+        }
+    }
+
+    /// Replaces the token itself.
+    fn swap(&mut self, operator: &'static str, replacement: impl Into<String>, harmless_if: Option<Claim>) {
+        self.replace(operator, &(self.at..self.at + 1), replacement, harmless_if);
+    }
+
+    /// Replaces the token of a comparison whose result the facts may decide.
+    fn swap_in_comparison(&mut self, operator: &'static str, replacement: &str) {
+        let (tokens, at) = (self.tokens, self.at);
+        let span = tokens.around(at, LOGICAL);
+        let changed = format!("{} {replacement} {}", tokens.text(&(span.start..at)), tokens.text(&(at + 1..span.end)));
+        self.swap(operator, replacement, Some(Claim::Agree(tokens.text(&span).to_owned(), changed)));
+    }
+
+    fn comparison(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let (opposite, moved) = match tokens.key(at) {
+            "=" | "==" => ("<>", None),
+            "<>" => ("=", None),
+            "<" => (">=", Some("<=")),
+            "<=" => (">", Some("<")),
+            ">" => ("<=", Some(">=")),
+            ">=" => ("<", Some(">")),
+            "between" => return self.between(),
+            _ => return,
+        };
+        self.swap("comparison", opposite, None);
+        if let Some(moved) = moved {
+            self.swap_in_comparison("boundary", moved);
+        }
+    }
+
+    fn between(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let span = tokens.around(at, &["and", "or", "not"]);
+        let and = tokens.end(at, |at| tokens.key(at) == BETWEEN_AND);
+        // The frame of a window has a `between` too.
+        if span.start == at || matches!(tokens.before(at), "rows" | "range" | "groups") {
+            return;
+        }
+        let [value, low, high] = [span.start..at, at + 1..and, and + 1..span.end].map(|part| tokens.text(&part));
+        for (above, below, limit, old, new) in [(">", "<=", low, ">=", ">"), (">=", "<", high, "<=", "<")] {
+            let claim = Claim::Agree(format!("{value} {old} {limit}"), format!("{value} {new} {limit}"));
+            self.replace("boundary", &span, format!("({value} {above} {low} and {value} {below} {high})"), Some(claim));
+        }
+    }
+
+    fn negation(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let (word, next) = (tokens.token(at), tokens.key(at + 1));
+        let operator = if next == "null" { "is-null" } else { "negation" };
+        match tokens.key(at) {
+            "not" => self.replace(operator, &(at..at + 2), tokens.token(at + 1), None),
+            "is" if next != "not" => self.swap(operator, format!("{word} not"), None),
+            "in" | "like" | "ilike" | "between" | "exists" if !matches!(tokens.before(at), "not" | "rows" | "range" | "groups") => {
+                self.swap("negation", format!("not {word}"), None);
+            }
+            _ => {}
+        }
+    }
+
+    fn conditions(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let key = tokens.key(at);
+        if matches!(key, "where" | "having" | "qualify") {
+            let span = at + 1..tokens.end(at + 1, |at| tokens.is_clause(at));
+            if tokens.split(&span, &["and"]).len() == 1 {
+                self.replace("drop-condition", &span, "true", Some(Claim::Always(tokens.text(&span).to_owned())));
+            }
+        }
+        if !LOGICAL.contains(&key) {
+            return;
+        }
+        self.swap("logical", if key == "and" { "or" } else { "and" }, None);
+        let chain = tokens.around(at, if key == "and" { &["or"] } else { &[] });
+        let parts = tokens.split(&chain, &[key]);
+        // The first `and` of a chain handles all of its parts.
+        if parts.first().is_none_or(|first| first.end != at) {
+            return;
+        }
+        for (number, part) in parts.iter().enumerate() {
+            let condition = tokens.text(part).to_owned();
+            let claim = if key == "and" {
+                let others: Vec<&str> = parts.iter().filter(|other| *other != part).map(|other| tokens.text(other)).collect();
+                let is_filter = matches!(tokens.before(chain.start), "where" | "having" | "qualify" | "on" | "when");
+                Claim::Implied { condition, others: others.join(" and "), is_filter }
+            } else {
+                Claim::Always(format!("not ({condition})"))
+            };
+            if number + 1 < parts.len() {
+                self.replace("drop-condition", &(part.start..part.end + 2), tokens.token(part.end + 1), Some(claim));
+            } else if let Some(last) = part.start.checked_sub(2) {
+                self.replace("drop-condition", &(last..part.end), tokens.token(last), Some(claim));
+            }
+        }
+    }
+
+    fn arithmetic(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let (other, neutral) = match tokens.key(at) {
+            "-" if !tokens.follows_operand(at) => return self.swap("arithmetic", "", None),
+            "+" => ("-", Some(0.0)),
+            "-" => ("+", Some(0.0)),
+            "*" => ("/", Some(1.0)),
+            "/" => ("*", Some(1.0)),
+            "%" => ("/", None),
+            _ => return,
+        };
+        let is_neutral = neutral.is_some() && tokens.token(at + 1).parse::<f64>().ok() == neutral;
+        if tokens.follows_operand(at) && !is_neutral {
+            self.swap("arithmetic", other, None);
+        }
+    }
+
+    fn literal(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let text = tokens.token(at);
+        match (tokens.kind(at), tokens.key(at)) {
+            (_, "true") => self.swap("literal", "false", None),
+            (_, "false") => self.swap("literal", "true", None),
+            (Some(Kind::Number), _) if !self.is_no_value() => {
+                if let Some(next) = next_number(text) {
+                    self.swap_in_comparison("literal", &next);
+                }
+            }
+            (Some(Kind::Text), _) if !self.is_no_value() => {
+                let inner = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
+                let amount = inner.split_once(' ').filter(|_| tokens.before(at) == "interval");
+                let longer = amount.and_then(|(number, unit)| Some(format!("{} {unit}", next_number(number)?)));
+                let other = longer.or_else(|| other_day(inner)).unwrap_or_else(|| format!("{inner}_mutated"));
+                self.swap("string-literal", format!("'{other}'"), None);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a literal is the position of a column, a part of a type, or a placeholder as in `count(1)` and `exists (select 1 …)`.
+    fn is_no_value(&self) -> bool {
+        let (tokens, at) = (self.tokens, self.at);
+        let function = tokens.parent(at).map_or("", |open| tokens.before(open));
+        let clause = tokens.before(tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at)));
+        let is_alone = tokens.around(at, &[]).len() == 1;
+        let has_type = matches!(function, "decimal" | "numeric" | "varchar" | "char" | "timestamp" | "count" | "arrow_cast");
+        is_alone && (has_type || clause == "by" || (function, clause) == ("exists", "select"))
+    }
+
+    fn call(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let Some(inside) = tokens.inside(at + 1).filter(|_| tokens.key(at + 1) == "(") else { return };
+        let (name, whole, arguments) = (tokens.key(at), at..inside.end + 1, tokens.split(&inside, &[","]));
+        if let Some((_, operator, other)) = SWAPS.iter().find(|(function, ..)| *function == name) {
+            // Ranks differ only for ties.
+            let window = tokens.inside(whole.end + 1).filter(|_| other.ends_with("rank"));
+            let claim = window.map(|window| Claim::Key(tokens.split(&window, &[",", "by", "order", "asc", "desc"])));
+            self.swap(operator, *other, claim);
+        }
+        let Some(first) = arguments.first() else { return };
+        let value = tokens.text(first);
+        let is_call = tokens.inside(first.start + 1).is_some_and(|inner| inner.end + 1 == first.end && tokens.name(first.start).is_some());
+        let operand = if tokens.column(first).is_some() || is_call { value.to_owned() } else { format!("({value})") };
+        match name {
+            "count" if tokens.key(first.start) != "distinct" && value != "*" => {
+                self.replace("aggregate", first, "*", Some(Claim::NotNull(value.to_owned())));
+            }
+            "coalesce" | "ifnull" | "nvl" => {
+                self.replace("coalesce", &whole, operand, Some(Claim::NotNull(value.to_owned())));
+                if let Some(second) = arguments.get(1) {
+                    self.replace("coalesce", &(first.start..second.end), format!("{}, {value}", tokens.text(second)), None);
+                }
+            }
+            "abs" => self.replace("function", &whole, operand, Some(Claim::NeverFalse(format!("({value}) >= 0")))),
+            "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" | "nullif" => self.replace("function", &whole, operand, None),
+            _ => {}
+        }
+    }
+
+    fn case(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let Some(inside) = tokens.inside(at).filter(|_| tokens.key(at) == "case") else { return };
+        let parts = tokens.split(&inside, &["when", "else"]);
+        let branches: Vec<&Span> = parts.iter().filter(|part| tokens.before(part.start) == "when").collect();
+        for branch in branches.iter().filter(|_| branches.len() > 1) {
+            let condition = tokens.text(&(branch.start..tokens.end(branch.start, |at| tokens.key(at) == "then")));
+            let claim = (tokens.key(inside.start) == "when").then(|| Claim::NeverFalse(format!("not ({condition})")));
+            self.replace("case", &(branch.start - 1..branch.end + 1), tokens.token(branch.end), claim);
+        }
+        if let Some(otherwise) = parts.last().filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null") {
+            self.replace("case", otherwise, "null", None);
+        }
+    }
+
+    /// Joins, set operations, `distinct`, `limit` and partitions.
+    fn rows(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let (two, next) = (at..at + 2, tokens.key(at + 1));
+        match tokens.key(at) {
+            "join" => {
+                let start = tokens.start(at, |at| !matches!(tokens.key(at), "left" | "right" | "full" | "inner" | "outer"));
+                if !matches!(tokens.before(start), "cross" | "semi" | "anti") {
+                    let other = if matches!(tokens.key(start), "left" | "right") { "inner join" } else { "left join" };
+                    let claim = (!matches!(tokens.key(start), "right" | "full")).then_some(Claim::Partners);
+                    self.replace("join-type", &(start..at + 1), other, claim);
+                }
+            }
+            "union" if next == "all" => self.replace("union", &two, "union", Some(Claim::DisjointParts)),
+            "union" if next == "distinct" => self.replace("union", &two, "union all", Some(Claim::DisjointParts)),
+            "union" => self.swap("union", "union all", Some(Claim::DisjointParts)),
+            "intersect" => self.swap("union", "except", None),
+            "except" if tokens.before(at) != "*" => self.swap("union", "intersect", None),
+            "distinct" if tokens.is_clause(at) && next != "on" && tokens.before(at) != "union" => {
+                let function = tokens.parent(at).map_or("", |open| tokens.before(open));
+                let claim = match tokens.before(at) {
+                    "select" => Claim::UniqueRows,
+                    _ => Claim::Key(tokens.split(&(at + 1..tokens.end(at, |_| false)), &[","])),
+                };
+                // These do not see duplicates.
+                if !matches!(function, "min" | "max" | "in" | "exists") {
+                    self.replace("distinct", &two, tokens.token(at + 1), Some(claim));
+                }
+            }
+            "limit" if tokens.kind(at + 1) != Some(Kind::Symbol) => self.replace("limit", &two, "", None),
+            "partition" if next == "by" => {
+                let end = tokens.end(at, |at| matches!(tokens.key(at), "order" | "rows" | "range" | "groups"));
+                self.replace("window", &(at..end), "", None);
+            }
+            _ => {}
+        }
+    }
+
+    fn order(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        if (tokens.key(at), tokens.key(at + 1)) != ("order", "by") {
+            return;
+        }
+        let end = tokens.end(at, |at| matches!(tokens.key(at), "limit" | "offset" | "fetch" | "rows" | "range" | "groups"));
+        let is_subquery = tokens.parent(at).is_some_and(|open| matches!(tokens.key(open + 1), "select" | "with"));
+        let has_distinct_on = tokens.parent(at).is_some_and(|open| tokens.key(open + 3) == "on");
+        // The order of a subquery has no meaning, unless it chooses rows.
+        if is_subquery && tokens.key(end) == ")" && !has_distinct_on {
+            return;
+        }
+        for item in tokens.split(&(at + 2..end), &[","]) {
+            let after = tokens.end(item.start, |at| at >= item.end || matches!(tokens.key(at), "asc" | "desc" | "nulls"));
+            match tokens.key(after) {
+                "asc" => self.replace("order", &(after..after + 1), "desc", None),
+                "desc" => self.replace("order", &(after..after + 1), "asc", None),
+                _ => self.replace("order", &(item.start..after), format!("{} desc", tokens.text(&(item.start..after))), None),
+            }
+        }
+    }
+
+    /// Replaces `view.column` by the most similar other column that the text reads from this view.
+    fn column(&mut self) {
+        let (tokens, at) = (self.tokens, self.at);
+        let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else { return };
+        let clause = tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at));
+        if tokens.before(clause.saturating_sub(1)) == "group" {
+            return;
+        }
+        let likeness = |other: &str| {
+            let words = other.split('_').filter(|word| name.split('_').any(|own| own == *word)).count();
+            (words, other.chars().zip(name.chars()).take_while(|(one, other)| one == other).count())
+        };
+        let others = (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
+            (qualifier, other) if qualifier == Some(view) && other != name => Some((likeness(other), other, start + 2)),
+            _ => None,
+        });
+        if let Some((_, _, other)) = others.max() {
+            self.replace("column", &(at + 2..at + 3), tokens.token(other), None);
+        }
+    }
+}
+
+/// Adds one to the last digit: `100` becomes `101`, and `0.19` becomes `0.20`.
+fn next_number(text: &str) -> Option<String> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let next = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_add(1)?;
+    let digits = format!("{next:0width$}", width = fraction.len() + 1);
+    let (whole, fraction) = digits.split_at_checked(digits.len() - fraction.len())?;
+    Some(if text.contains('.') { format!("{whole}.{fraction}") } else { digits })
+}
+
+/// For a text that begins with a date: the same with the next day, or with the day before at the end of a month.
+fn other_day(text: &str) -> Option<String> {
+    let (month, day, time) = (text.get(..8)?, text.get(8..10)?.parse::<u8>().ok()?, text.get(10..)?);
+    let is_date = month.bytes().enumerate().all(|(at, byte)| if matches!(at, 4 | 7) { byte == b'-' } else { byte.is_ascii_digit() });
+    is_date.then(|| format!("{month}{:02}{time}", if day < 28 { day + 1 } else { day - 1 }))
+}

@@ -1,0 +1,104 @@
+//! The result of mutation testing, and its output as text.
+
+use super::sites::Change;
+use runi_model::text::plural;
+use serde::Serialize;
+use std::fmt::Write as _;
+
+/// It has text of source files, and never values of rows.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    pub counts: Counts,
+    /// In the order of their files and places.
+    pub survivors: Vec<Survivor>,
+    pub untested: Vec<Untested>,
+}
+
+/// The number of mutants with each result.
+#[derive(Debug, Default, Serialize)]
+pub struct Counts {
+    /// A test noticed them.
+    pub caught: usize,
+    pub survived: usize,
+    /// No test runs them.
+    pub untested: usize,
+    /// They provably change no result.
+    pub equivalent: usize,
+    /// They have type errors.
+    pub invalid: usize,
+}
+
+/// A change that no test notices.
+#[derive(Debug, Serialize)]
+pub struct Survivor {
+    pub operator: &'static str,
+    pub path: String,
+    /// Counted from 1, as `column` is.
+    pub line: usize,
+    pub column: usize,
+    /// The text that the mutant replaces.
+    pub original: String,
+    pub replacement: String,
+    /// The whole lines, before and after the change.
+    pub before: String,
+    pub after: String,
+    /// The names of the tests that passed with it.
+    pub tests: Vec<String>,
+}
+
+/// A scenario or a reusable step that no test runs.
+#[derive(Debug, Serialize)]
+pub struct Untested {
+    /// `scenario` or `step`.
+    pub kind: &'static str,
+    pub name: String,
+    pub path: String,
+    pub line: usize,
+}
+
+impl Survivor {
+    /// `text` is that of the file.
+    pub(super) fn new(change: &Change, text: &str, tests: Vec<String>) -> Self {
+        let [head, original, tail] =
+            [0..change.start, change.start..change.end, change.end..text.len()].map(|part| text.get(part).unwrap_or_default());
+        let (start, end) = (head.rsplit('\n').next().unwrap_or_default(), tail.lines().next().unwrap_or_default());
+        // One blank is enough where a tag or a clause was.
+        let rest = if change.replacement.is_empty() && start.ends_with(' ') { end.trim_start() } else { end };
+        Self {
+            operator: change.operator,
+            path: change.path.clone(),
+            line: head.matches('\n').count() + 1,
+            column: start.chars().count() + 1,
+            original: original.to_owned(),
+            replacement: change.replacement.clone(),
+            before: format!("{start}{original}{end}"),
+            after: format!("{start}{}{rest}", change.replacement).trim_end().to_owned(),
+            tests,
+        }
+    }
+}
+
+impl Report {
+    /// Whether the tests notice everything that they can.
+    #[must_use]
+    pub fn is_ok(&self) -> bool {
+        self.survivors.is_empty() && self.untested.is_empty()
+    }
+
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let mut out = String::new();
+        for Survivor { operator, path, line, column, before, after, tests, .. } in &self.survivors {
+            let _ = writeln!(out, "SURVIVED {path}:{line}:{column} {operator} ({} passed)", plural(tests.len() as u64, "test"));
+            for (sign, lines) in [('-', before), ('+', after)] {
+                for line in lines.lines() {
+                    let _ = writeln!(out, "       {sign} {line}");
+                }
+            }
+        }
+        for Untested { kind, name, path, line } in &self.untested {
+            let _ = writeln!(out, "UNTESTED {path}:{line} the {kind} `{name}` has no tests");
+        }
+        out
+    }
+}

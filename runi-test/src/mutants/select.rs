@@ -1,0 +1,192 @@
+//! The parts of one `select`, as far as they carry facts from its views to its expressions and to its result.
+
+use super::facts::Facts;
+use super::tokens::{Kind, Span, Tokens};
+use runi_model::schema::Schema;
+use runi_model::sql::same_tokens;
+
+/// The views of a query, by their names in its text.
+pub(super) type Views = Vec<(String, Facts)>;
+
+const SET_OPERATIONS: &[&str] = &["union", "intersect", "except"];
+
+/// The words that end a list of columns, of views or of groups.
+const CLAUSES: &[&str] =
+    &["from", "where", "group", "having", "qualify", "window", "order", "limit", "offset", "fetch", "union", "intersect"];
+
+pub(super) struct Select<'s, 't> {
+    tokens: &'s Tokens<'t>,
+    views: &'s Views,
+    is_distinct: bool,
+    /// The expressions of the output columns, without `as name`.
+    items: Vec<Span>,
+    from: Span,
+    groups: Vec<Span>,
+}
+
+impl<'s, 't> Select<'s, 't> {
+    /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as `rollup` does.
+    pub(super) fn around(tokens: &'s Tokens<'t>, views: &'s Views, mut at: usize) -> Option<Self> {
+        let mut start = loop {
+            let start = tokens.start(at, |at| tokens.key(at) == "select");
+            if tokens.before(start) == "select" {
+                break start;
+            }
+            at = tokens.parent(at)?;
+        };
+        let is_distinct = tokens.key(start) == "distinct";
+        start += usize::from(is_distinct);
+        let ends = |at: usize| {
+            tokens.is_clause(at) && (CLAUSES.contains(&tokens.key(at)) || (tokens.key(at) == "except" && tokens.before(at) != "*"))
+        };
+        let list = |start: usize| start..tokens.end(start, ends);
+        let items = list(start);
+        let from = if tokens.key(items.end) == "from" { list(items.end + 1) } else { items.end..items.end };
+        let filter = if tokens.key(from.end) == "where" { list(from.end + 1).end } else { from.end };
+        let groups = if tokens.key(filter) == "group" { tokens.split(&list(filter + 2), &[","]) } else { Vec::new() };
+        let is_plain =
+            tokens.key(start) != "on" && groups.iter().all(|group| !matches!(tokens.key(group.start), "rollup" | "cube" | "grouping"));
+        let items = tokens.split(&items, &[","]).iter().filter_map(|item| tokens.split(item, &["as"]).into_iter().next()).collect();
+        is_plain.then_some(Self { tokens, views, is_distinct, items, from, groups })
+    }
+
+    /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.
+    pub(super) fn parts(tokens: &'s Tokens<'t>, views: &'s Views, at: usize) -> Option<Vec<Self>> {
+        let level = tokens.start(at, |_| false)..tokens.end(at, |_| false);
+        let part = |part: &Span| {
+            let select = tokens.end(part.start, |at| tokens.key(at) == "select");
+            Self::around(tokens, views, select + 1).filter(|_| select < part.end)
+        };
+        tokens.split(&level, SET_OPERATIONS).iter().map(part).collect()
+    }
+
+    fn tables(&self) -> Vec<Span> {
+        self.tokens.split(&self.from, &[",", "join"])
+    }
+
+    /// The views whose rows it reads as they are, with their aliases. Outer joins add nulls to the others.
+    pub(super) fn views(&self) -> Vec<(&'t str, &'s Facts)> {
+        let tokens = self.tokens;
+        if self.from.clone().any(|at| matches!(tokens.key(at), "right" | "full")) {
+            return Vec::new();
+        }
+        let is_outer = |table: &Span| tokens.before(table.start) == "join" && matches!(tokens.before(table.start - 1), "left" | "outer");
+        self.tables().iter().filter(|table| !is_outer(table)).filter_map(|table| self.view(table)).collect()
+    }
+
+    /// The view with which a part of `from` begins, and its alias.
+    fn view(&self, table: &Span) -> Option<(&'t str, &'s Facts)> {
+        let tokens = self.tokens;
+        let name = tokens.name(table.start)?;
+        let is_defined =
+            (0..tokens.len()).any(|at| tokens.name(at) == Some(name) && tokens.key(at + 1) == "as" && tokens.key(at + 2) == "(");
+        let alias_at = table.start + 1 + usize::from(tokens.key(table.start + 1) == "as");
+        let alias = tokens.name(alias_at).filter(|_| alias_at < table.end && !tokens.is_clause(alias_at));
+        // `as t(a, b)` renames columns.
+        if is_defined || (alias.is_some() && tokens.key(alias_at + 1) == "(") {
+            return None;
+        }
+        Some((alias.unwrap_or(name), &self.views.iter().find(|(known, _)| known == name)?.1))
+    }
+
+    /// `Some` if the only condition of a `join` is a `@references` of a required column.
+    pub(super) fn has_partners(&self, join: usize) -> Option<()> {
+        let tokens = self.tokens;
+        let table = self.tables().into_iter().find(|table| table.start == join + 1)?;
+        let (alias, target) = self.view(&table)?;
+        let word = tokens.end(table.start, |at| at >= table.end || matches!(tokens.key(at), "on" | "using"));
+        let condition = word + 1..tokens.end(word + 1, |at| tokens.is_clause(at));
+        let (own, other) = match (tokens.key(word), tokens.split(&condition, &["="]).as_slice()) {
+            ("using", _) => tokens.column(&tokens.inside(word + 1)?).map(|column| (column, column.1))?,
+            ("on", [one, two]) => match (tokens.column(one)?, tokens.column(two)?) {
+                ((Some(view), other), own) | (own, (Some(view), other)) if view == alias => (own, other),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let refers = |(name, facts): &(&str, &Facts)| {
+            let is_required = facts.schema.get(own.1).is_some_and(|column| !column.nullable);
+            let mut references = facts.references.iter().filter(|reference| reference.column == own.1 && reference.target == other);
+            *name != alias
+                && own.0.is_none_or(|view| view == *name)
+                && is_required
+                && references.any(|reference| Some(&reference.contract) == target.source_of.as_ref())
+        };
+        self.views().iter().any(refers).then_some(())
+    }
+
+    /// The view, if it reads nothing else.
+    fn only_view(&self) -> Option<&'s Facts> {
+        let unnests = self.items.iter().any(|item| item.clone().any(|at| self.tokens.key(at) == "unnest"));
+        self.views().pop().filter(|_| self.tables().len() == 1 && !unnests).map(|(_, facts)| facts)
+    }
+
+    /// Whether these expressions include a key of the rows that it reads.
+    pub(super) fn has_key(&self, expressions: &[Span]) -> bool {
+        let columns: Vec<&str> = expressions.iter().filter_map(|span| Some(self.tokens.column(span)?.1)).collect();
+        self.only_view().is_some_and(|view| view.has_key(&columns))
+    }
+
+    /// The positions of the output columns by which it groups, if all groups are output columns.
+    fn group_columns(&self) -> Option<Vec<usize>> {
+        let tokens = self.tokens;
+        let position = |group: &Span| {
+            let text = tokens.text(group);
+            let number = text.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+            // A column of a view has precedence over an alias.
+            let is_free = self.only_view().is_some_and(|view| view.schema.get(text).is_none());
+            let is_alias = |item: &Span| is_free && tokens.key(item.end) == "as" && tokens.token(item.end + 1) == text;
+            number.or_else(|| self.items.iter().position(|item| same_tokens(tokens.text(item), text) || is_alias(item)))
+        };
+        self.groups.iter().map(position).collect::<Option<Vec<_>>>().filter(|positions| !positions.is_empty())
+    }
+
+    fn is_star(&self, item: &Span) -> bool {
+        item.len() <= 3 && self.tokens.before(item.end) == "*"
+    }
+
+    /// Whether its rows differ even without `distinct`.
+    pub(super) fn has_unique_rows(&self) -> bool {
+        let has_all = self.items.iter().any(|item| self.is_star(item)) && self.only_view().is_some_and(|view| !view.keys.is_empty());
+        has_all || self.has_key(&self.items) || self.group_columns().is_some()
+    }
+
+    /// Whether no part has duplicates, and each two parts have different texts in some column.
+    pub(super) fn are_disjoint(parts: &[Self]) -> bool {
+        let label = |part: &Self, item: &Span| {
+            (item.len() == 1 && part.tokens.kind(item.start) == Some(Kind::Text)).then(|| part.tokens.text(item))
+        };
+        let differ = |one: &Self, other: &Self| {
+            one.items.iter().zip(&other.items).any(|(a, b)| label(one, a).zip(label(other, b)).is_some_and(|(a, b)| a != b))
+        };
+        parts.iter().enumerate().all(|(at, part)| {
+            let has_positions = !part.items.iter().any(|item| part.is_star(item));
+            has_positions && (part.is_distinct || part.has_unique_rows()) && parts.iter().take(at).all(|other| differ(part, other))
+        })
+    }
+
+    /// The facts of its result, which has this schema.
+    pub(super) fn result(&self, schema: Schema) -> Facts {
+        let tokens = self.tokens;
+        let mut result = Facts::new(schema.clone());
+        let passes = |alias: &str, name: &str| {
+            self.items.iter().any(|item| match tokens.column(item) {
+                Some((view, column)) => column == name && view.is_none_or(|view| view == alias) && tokens.key(item.end) != "as",
+                None => self.is_star(item) && tokens.name(item.start).is_none_or(|view| view == alias),
+            })
+        };
+        for (alias, view) in self.views() {
+            let passed = view.clone().only(|name| passes(alias, name));
+            if self.only_view().is_some() {
+                result.keys.clone_from(&passed.keys);
+            }
+            result.extend(passed);
+        }
+        let all = self.is_distinct.then(|| (0..schema.columns.len()).collect());
+        for positions in self.group_columns().filter(|_| self.items.len() == schema.columns.len()).into_iter().chain(all) {
+            let name = |at: &usize| schema.columns.get(*at).filter(|column| !column.nullable).map(|column| column.name.clone());
+            result.keys.extend(positions.iter().map(name).collect::<Option<Vec<_>>>());
+        }
+        result
+    }
+}

@@ -1,0 +1,329 @@
+//! Finds the parts of a pipeline that can be mutated, and their places in the source files.
+
+use super::clause::Role;
+use super::edit::{Edit, Holder, Slot, contract_of, mutate, output, query_result, views};
+use super::facts::{Facts, Typer};
+use super::operators::patches;
+use super::tokens::Tokens;
+use runi_lang::ast::{Action, DoBlock, Scenario, SinkRoute, Sql, StepBody, StepDef, StepUse};
+use runi_lang::check::{Lookup, StepEntry};
+use runi_lang::workspace::Workspace;
+use runi_model::contract::OnFail;
+use runi_model::ir::{Condition, NodeKind, Pipeline, Route, RowAction, RowsNode};
+use runi_model::sql::{Bindings, SqlEngine, cast_sql, quote_name};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A change of a source file. Equal changes in several pipelines are one mutant.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Change {
+    pub(super) path: String,
+    pub(super) start: usize,
+    pub(super) end: usize,
+    pub(super) replacement: String,
+    pub(super) operator: &'static str,
+}
+
+/// What a change does to one place in a pipeline.
+#[derive(Debug, Clone)]
+pub(super) struct Variant {
+    pub(super) change: Change,
+    pub(super) edit: Edit,
+    pub(super) is_equivalent: bool,
+}
+
+/// A clause, an action or a rule.
+pub(super) struct Site {
+    pub(super) path: String,
+    pub(super) bytes: Range<usize>,
+    /// The reusable step that it belongs to.
+    pub(super) step: Option<String>,
+    content: Content,
+}
+
+enum Content {
+    /// `compiled` is the range of the text in the SQL of the slot. The compiler may have put a cast around it, or changed its layout.
+    Sql {
+        text: String,
+        slot: Slot,
+        compiled: Range<usize>,
+        role: Role,
+        bindings: Bindings,
+    },
+    Whole(Variant),
+}
+
+impl Site {
+    pub(super) fn variants(&self, engine: &dyn SqlEngine) -> Vec<Variant> {
+        let (text, slot, compiled, role, bindings) = match &self.content {
+            Content::Whole(variant) => return vec![variant.clone()],
+            Content::Sql { text, slot, compiled, role, bindings } => (text, slot, compiled, role, bindings),
+        };
+        let tokens = Tokens::new(text);
+        let variants = patches(&tokens).into_iter().map(|patch| {
+            let is_equivalent = role.is_equivalent(Typer { engine, bindings }, text, &tokens, &patch);
+            let Range { start, end } = patch.bytes;
+            let edit = Edit::Sql(*slot, compiled.clone(), patch.apply(text));
+            let (start, end) = (self.bytes.start + start, self.bytes.start + end);
+            let change = Change { path: self.path.clone(), start, end, replacement: patch.replacement, operator: patch.operator };
+            Variant { change, edit, is_equivalent }
+        });
+        variants.collect()
+    }
+}
+
+/// Where the text of a pipeline is.
+pub(super) enum Source<'a> {
+    Scenario(&'a Scenario),
+    /// The pipeline of an example, which only applies this step of this file.
+    Step(&'a str, &'a StepDef),
+}
+
+pub(super) struct Finder<'a> {
+    pub(super) workspace: &'a Workspace,
+    pub(super) lookup: &'a dyn Lookup,
+    pub(super) engine: &'a dyn SqlEngine,
+    pub(super) pipeline: &'a Pipeline,
+    /// The file of the part that is being visited.
+    pub(super) path: String,
+    step: Option<String>,
+    sites: Vec<Site>,
+}
+
+impl<'a> Finder<'a> {
+    pub(super) fn new(workspace: &'a Workspace, lookup: &'a dyn Lookup, engine: &'a dyn SqlEngine, pipeline: &'a Pipeline) -> Self {
+        Self { workspace, lookup, engine, pipeline, path: String::new(), step: None, sites: Vec::new() }
+    }
+
+    pub(super) fn find(mut self, source: &Source<'_>) -> Vec<Site> {
+        let (pipeline, engine, none) = (self.pipeline, self.engine, Bindings::new());
+        let mut facts: Vec<Facts> = Vec::new();
+        for (at, node) in pipeline.nodes.iter().enumerate() {
+            self.node(at, source, &facts);
+            let mut rows = output(engine, node, |at| facts.get(at).cloned()).unwrap_or_default();
+            if let Some(binding) = contract_of(node) {
+                // A test has no rows of earlier runs.
+                let has_rows = !matches!(&node.kind, NodeKind::Source(source) if source.previous);
+                if has_rows && matches!(source, Source::Scenario(_)) {
+                    self.contract(Holder::Node(at), &binding.contract, &rows);
+                }
+                rows = rows.keeping(Typer { engine, bindings: &none }, &binding.contract);
+            }
+            rows.schema = node.schema.clone();
+            let is_whole = matches!(&node.kind, NodeKind::Source(source) if !source.previous && !source.reads_only_new());
+            rows.source_of = contract_of(node).filter(|_| is_whole).map(|binding| binding.contract.name.clone());
+            facts.push(rows);
+        }
+        if let Source::Scenario(scenario) = source {
+            self.outputs(scenario, &facts);
+        }
+        self.sites
+    }
+
+    pub(super) fn enter(&mut self, path: &str, step: Option<&StepDef>) {
+        path.clone_into(&mut self.path);
+        self.step = step.map(|step| step.name.value.clone());
+    }
+
+    /// Adds an SQL text of the current file. `compiled` is its form in the pipeline.
+    pub(super) fn sql(&mut self, sql: &Sql, compiled: &str, slot: Slot, role: Role, bindings: &Bindings) {
+        // The compiler ends the text in a cast with a line break.
+        let compiled = compiled.find(&format!("({}\n)", sql.text)).map_or(0..compiled.len(), |at| at + 1..at + 1 + sql.text.len());
+        let content = Content::Sql { text: sql.text.clone(), slot, compiled, role, bindings: bindings.clone() };
+        self.sites.push(Site { path: self.path.clone(), bytes: sql.range.into(), step: self.step.clone(), content });
+    }
+
+    /// Adds a mutant that replaces a whole part of the current file.
+    pub(super) fn whole(&mut self, operator: &'static str, bytes: Range<usize>, replacement: &str, edit: Edit, is_equivalent: bool) {
+        let change = Change { path: self.path.clone(), start: bytes.start, end: bytes.end, replacement: replacement.to_owned(), operator };
+        let content = Content::Whole(Variant { change, edit, is_equivalent });
+        self.sites.push(Site { path: self.path.clone(), bytes, step: self.step.clone(), content });
+    }
+
+    /// The range from the tag before a body to the end of the body.
+    pub(super) fn with_tag(&self, tag: &str, body: impl Into<Range<usize>>) -> Range<usize> {
+        let body = body.into();
+        let start = self.workspace.text(&self.path).and_then(|text| text.get(..body.start)?.rfind(tag));
+        start.unwrap_or(body.start)..body.end
+    }
+
+    fn node(&mut self, at: usize, source: &Source<'_>, facts: &[Facts]) -> Option<()> {
+        let pipeline = self.pipeline;
+        let node = pipeline.nodes.get(at)?;
+        let uses = match &node.kind {
+            NodeKind::Source(_) => return None,
+            NodeKind::Rows(rows) => &rows.uses,
+            NodeKind::Query(query) => &query.uses,
+        };
+        let definition;
+        let body = match source {
+            Source::Step(path, step) => {
+                self.enter(path, Some(step));
+                uses.as_ref().map(|_| &step.body)?
+            }
+            Source::Scenario(scenario) => {
+                let step = scenario.steps.iter().find(|step| step.view() == node.name)?;
+                if uses.is_some() {
+                    let entry = self.definition(scenario, step)?;
+                    definition = self.lookup.step_body(&entry.key)?;
+                    self.enter(&entry.key.path, Some(&definition));
+                    &definition.body
+                } else {
+                    self.enter(&pipeline.origin.path, None);
+                    &step.body
+                }
+            }
+        };
+        match &node.kind {
+            NodeKind::Source(_) => {}
+            NodeKind::Rows(rows) => self.rows(at, rows, body, facts.get(rows.input.index())?)?,
+            NodeKind::Query(query) => {
+                let Some(DoBlock { action: Action::Query(sql), .. }) = body.actions.first() else { return None };
+                let (typer, views) = (Typer { engine: self.engine, bindings: &query.bindings }, views(query, |at| facts.get(at).cloned())?);
+                let result = query_result(typer, &query.sql, &views).unwrap_or_default();
+                self.sql(sql, &query.sql, Slot::Query(at), Role::Query(views), &query.bindings);
+                self.promises(at, body, &query.then, query.on_fail, &result, typer);
+            }
+        }
+        Some(())
+    }
+
+    /// The reusable step that the compiler has chosen: that of the named domain, or of the same file, or of the scenario's domain.
+    fn definition(&self, scenario: &Scenario, step: &StepUse) -> Option<Arc<StepEntry>> {
+        let mut all = self.lookup.steps(&step.name.value);
+        all.retain(|entry| step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value)));
+        let here = all.iter().find(|entry| step.domain.is_none() && *entry.key.path == *self.pipeline.origin.path);
+        let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
+        here.or_else(|| all.iter().find(|entry| entry.key.domain.as_ref() == domain)).cloned()
+    }
+
+    fn rows(&mut self, node: usize, rows: &RowsNode, body: &StepBody, input: &Facts) -> Option<()> {
+        let typer = Typer { engine: self.engine, bindings: &rows.bindings };
+        let within = input.within(typer, rows)?;
+        for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
+            let others = rows.when.iter().enumerate().filter(|(other, _)| *other != at);
+            let known = others.fold(input.clone(), |facts, (_, other)| facts.assuming(typer, &other.sql));
+            // It does not matter whether the guard chooses a row that the step would not change.
+            let reads = input.typed(typer, &guard.sql)?.reads;
+            let known = known.with_values_in(|name| reads.iter().any(|(read, _)| read == name) && ignores_null(typer, rows, &within, name));
+            let is_idle = known.always(typer, &guard.sql);
+            let edit = Edit::Sql(Slot::Guard(node, at), 0..guard.sql.len(), "true".to_owned());
+            self.whole("drop-guard", self.with_tag("@when", clause.sql.range), "", edit, is_idle);
+            self.sql(&clause.sql, &guard.sql, Slot::Guard(node, at), Role::Filter(known), typer.bindings);
+        }
+        for (at, ((block, action), facts)) in body.actions.iter().zip(&rows.actions).zip(&within).enumerate() {
+            let (whole, skip) = (self.with_tag("@do", block.range), Edit::Skip(node, at));
+            match (&block.action, action) {
+                (Action::Assign(written), RowAction::Assign(compiled)) => {
+                    for (number, ((target, sql), (column, compiled))) in written.iter().zip(compiled).enumerate() {
+                        let slot = Slot::Action(node, at, number);
+                        // Later steps need a new column, so it stays, without values.
+                        let (shown, value) = match facts.schema.get(column) {
+                            Some(_) => (target.value.as_str(), quote_name(column)),
+                            None => ("null", cast_sql("null", &facts.typed(typer, compiled)?.ty)),
+                        };
+                        let is_same = facts.form(typer, compiled).is_some_and(|form| Some(form) == facts.form(typer, &value));
+                        self.whole("drop-action", sql.range.into(), shown, Edit::Sql(slot, 0..compiled.len(), value), is_same);
+                        self.sql(sql, compiled, slot, Role::Value(facts.clone()), typer.bindings);
+                    }
+                }
+                (Action::KeepWhere(sql) | Action::DropWhere(sql), RowAction::KeepWhere(compiled) | RowAction::DropWhere(compiled)) => {
+                    let is_idle = match action {
+                        RowAction::KeepWhere(_) => facts.always(typer, compiled),
+                        _ => facts.never_false(typer, &format!("not ({compiled}\n)")),
+                    };
+                    self.whole("drop-action", whole, "", skip, is_idle);
+                    self.sql(sql, compiled, Slot::Action(node, at, 0), Role::Filter(facts.clone()), typer.bindings);
+                }
+                _ => {
+                    // The contract of a sink chooses its columns anyway. The columns that a `select` sees can change its rows.
+                    let columns = |pipeline: &Pipeline| -> Vec<Vec<String>> {
+                        let queries = pipeline.nodes.iter().filter(|node| matches!(node.kind, NodeKind::Query(_)));
+                        let written = pipeline.sinks.iter().map(|sink| sink.columns.iter().map(|column| column.name.clone()).collect());
+                        written.chain(queries.map(|node| node.schema.names().map(str::to_owned).collect())).collect()
+                    };
+                    let mutant = mutate(self.engine, self.pipeline, std::slice::from_ref(&skip));
+                    let is_idle =
+                        !matches!(action, RowAction::Rename(_)) && mutant.is_some_and(|new| columns(&new) == columns(self.pipeline));
+                    self.whole("drop-action", whole, "", skip, is_idle);
+                }
+            }
+        }
+        self.promises(node, body, &rows.then, rows.on_fail, within.last()?, typer);
+        Some(())
+    }
+
+    fn promises(&mut self, node: usize, body: &StepBody, compiled: &[Condition], on_fail: OnFail, facts: &Facts, typer: Typer<'_>) {
+        // No test sees a warning.
+        for (at, (clause, promise)) in body.then.iter().zip(compiled).enumerate().filter(|_| on_fail != OnFail::Warn) {
+            self.promise(self.with_tag("@then", clause.sql.range), &clause.sql, &promise.sql, Slot::Promise(node, at), facts, typer);
+        }
+    }
+
+    fn promise(&mut self, whole: Range<usize>, sql: &Sql, compiled: &str, slot: Slot, facts: &Facts, typer: Typer<'_>) {
+        self.whole("drop-check", whole, "", Edit::Sql(slot, 0..compiled.len(), "true".to_owned()), facts.never_false(typer, compiled));
+        self.sql(sql, compiled, slot, Role::Promise(facts.clone()), typer.bindings);
+    }
+
+    /// The checks of `Then` lines, and the conditions and contracts of sinks.
+    fn outputs(&mut self, scenario: &Scenario, facts: &[Facts]) {
+        let pipeline = self.pipeline;
+        let typer = Typer { engine: self.engine, bindings: &pipeline.variables };
+        self.enter(&pipeline.origin.path, None);
+        for (at, check) in pipeline.checks.iter().enumerate() {
+            let written = scenario.checks.iter().find(|written| u32::from(written.sql.range.start()) == check.origin.offset);
+            let (Some(written), Some(facts)) = (written, facts.get(check.input.index())) else { continue };
+            let Range { start, end } = self.with_tag("`", written.sql.range);
+            let closed = self.workspace.text(&self.path).and_then(|text| text.get(end..)?.find('`')).map_or(end, |at| end + at + 1);
+            self.promise(start..closed, &written.sql, &check.condition.sql, Slot::Check(at), facts, typer);
+        }
+        for (at, sink) in pipeline.sinks.iter().enumerate().filter(|(_, sink)| sink.route != Route::Invalid) {
+            let Some(mut facts) = facts.get(sink.input.index()).cloned() else { continue };
+            let written = scenario.sinks.iter().zip(scenario.sink_names()).find(|(_, name)| *name == sink.name);
+            if let (Some(SinkRoute::When(sql)), Route::When(compiled)) = (written.map(|(written, _)| &written.route), &sink.route) {
+                self.enter(&pipeline.origin.path, None);
+                self.sql(sql, compiled, Slot::Route(at), Role::Filter(facts.clone()), typer.bindings);
+                facts = facts.assuming(typer, compiled);
+            }
+            if let Some(binding) = &sink.contract {
+                let checks = pipeline.checks.iter().filter(|check| check.input == sink.input);
+                let facts = checks.fold(facts, |facts, check| facts.promising(typer, &check.condition.sql));
+                self.contract(Holder::Sink(at), &binding.contract, &facts);
+            }
+        }
+    }
+}
+
+/// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.
+fn ignores_null(typer: Typer<'_>, rows: &RowsNode, within: &[Facts], column: &str) -> bool {
+    let (Some(input), Some(output)) = (within.first(), within.last()) else { return false };
+    // Whether a condition is neither true nor an error while these columns are null.
+    let needs_value = |facts: &Facts, condition: &str, nulls: &[&str]| {
+        Facts::of_types(&facts.schema).typed(typer, condition).is_some_and(|typed| {
+            let is_null = |name: &String| nulls.contains(&name.as_str());
+            typed.proves_not_null.iter().any(is_null)
+                && (typed.fails_with.iter().all(is_null) || is_one_operation(condition, &typed.fails_with, is_null))
+        })
+    };
+    let mut nulls = vec![column];
+    for (action, facts) in rows.actions.iter().zip(within) {
+        let RowAction::Assign(assignments) = action else { return false };
+        let keeps_null = |(target, sql): &(String, String)| {
+            (target == column || input.schema.get(target).is_none()) && needs_value(facts, &format!("({sql}\n) is not null"), &nulls)
+        };
+        if !assignments.iter().all(keeps_null) {
+            return false;
+        }
+        nulls.extend(assignments.iter().map(|(target, _)| target.as_str()));
+    }
+    rows.then.iter().all(|promise| needs_value(output, &format!("not ({}\n)", promise.sql), &nulls))
+}
+
+/// Whether two columns occur only in one operation such as `(a * b)`. It cannot fail if one of them is null.
+fn is_one_operation(sql: &str, columns: &[String], is_null: impl Fn(&String) -> bool) -> bool {
+    let tokens = Tokens::new(sql);
+    let uses: Vec<usize> = (0..tokens.len()).filter(|at| columns.iter().any(|column| tokens.name(*at) == Some(column.as_str()))).collect();
+    columns.len() == 2
+        && columns.iter().any(is_null)
+        && matches!(uses.as_slice(), [first, second] if *second == first + 2 && tokens.around(*first, &[]) == (*first..second + 1))
+}
