@@ -15,6 +15,9 @@ use serde_json::Value;
 use std::cmp::Reverse;
 use std::fmt;
 
+/// How many values of a new column are shown.
+const SAMPLES: usize = 3;
+
 /// Which columns are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -33,6 +36,10 @@ pub struct TableDiff {
     pub missing_columns: Vec<String>,
     /// Columns that only the output has, for [`Scope::All`].
     pub extra_columns: Vec<String>,
+    /// For each of `extra_columns`, its first values.
+    pub samples: Vec<Row>,
+    /// Whether the tables share no column. `columns` then has those of both, and each row has only the cells of its own table.
+    pub disjoint: bool,
     /// The compared columns.
     pub columns: Vec<String>,
     /// The columns by which changed rows were found. Empty if they were found by similarity.
@@ -43,6 +50,8 @@ pub struct TableDiff {
     pub missing: Vec<(usize, Row)>,
     /// Rows that only the output has.
     pub extra: Vec<Row>,
+    /// If the order counts, the number of each of them in the output, from 1.
+    pub extra_at: Vec<usize>,
     pub changed: Vec<ChangedRow>,
     /// Rows at another position, if the order counts.
     pub moved: Vec<MovedRow>,
@@ -50,6 +59,9 @@ pub struct TableDiff {
     pub unchanged: usize,
     /// The columns of the changed cells, the most frequent one first.
     pub by_column: Vec<ChangedColumn>,
+    /// The output that a golden was compared with. An update writes it, because another run could have other rows.
+    #[serde(skip)]
+    pub(crate) output: Option<Table>,
 }
 
 /// An expected cell that is invalid for the type of the actual column.
@@ -116,6 +128,11 @@ impl TableDiff {
             && self.changed.is_empty()
     }
 
+    /// Whether an added row, or else a removed one, has a cell in this column.
+    pub(crate) fn has_cell(&self, column: &String, is_added: bool) -> bool {
+        !self.disjoint || self.extra_columns.contains(column) == is_added
+    }
+
     /// Whether any expected row is missing or changed.
     #[must_use]
     pub fn lacks_rows(&self) -> bool {
@@ -147,11 +164,19 @@ pub(crate) fn compare_in_mode(
     if scope == Scope::All {
         let names = schema.fields().iter().map(|field| field.name());
         diff.extra_columns = names.filter(|name| !expected.columns.contains(name)).cloned().collect();
+        if !diff.extra_columns.is_empty() {
+            let output = Table::from_batches(schema, actual)?;
+            let new = (0..output.columns.len()).filter(|at| diff.extra_columns.contains(&output.columns[*at]));
+            diff.samples = new.map(|at| output.rows.iter().take(SAMPLES).map(|row| row[at].clone()).collect()).collect();
+            if diff.columns.is_empty() {
+                return Ok(disjoint(expected, &output, diff));
+            }
+        }
     }
     let position = |name: &String| diff.columns.iter().position(|column| column == name).filter(|at| tables.measures[*at].is_none());
     let key: Vec<usize> = mode.key.iter().map(position).collect::<Option<_>>().unwrap_or_default();
     diff.key = key.iter().map(|at| diff.columns[*at].clone()).collect();
-    let pairs = tables.pairs(&key);
+    let pairs = tables.pairs(&key, mode.ordered);
     let mut counts = vec![0; diff.columns.len()];
     for (at, (row, partner)) in tables.expected.iter().zip(&pairs.actual).enumerate() {
         match *partner {
@@ -170,6 +195,7 @@ pub(crate) fn compare_in_mode(
     }
     diff.extra = tables.actual.iter().zip(&pairs.expected).filter(|(_, partner)| partner.is_none()).map(|(row, _)| row.clone()).collect();
     if mode.ordered {
+        diff.extra_at = (0..pairs.expected.len()).filter(|at| pairs.expected[*at].is_none()).map(|at| at + 1).collect();
         let moved = |(row, to): (usize, usize)| MovedRow { row: row + 1, to: to + 1, cells: tables.actual[to].clone() };
         diff.moved = pairs.moved().into_iter().map(moved).collect();
         diff.unchanged -= diff.moved.iter().filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1)).count();
@@ -178,6 +204,18 @@ pub(crate) fn compare_in_mode(
     diff.by_column = counted.map(|(column, rows)| ChangedColumn { column: column.clone(), rows }).collect();
     diff.by_column.sort_by_key(|changed| Reverse(changed.rows));
     Ok(diff)
+}
+
+/// Without a shared column, no row can stay.
+fn disjoint(expected: &Table, output: &Table, diff: TableDiff) -> TableDiff {
+    let [before, after] = [expected, output].map(|table| -> Row { vec![None; table.columns.len()] });
+    TableDiff {
+        disjoint: true,
+        columns: expected.columns.iter().chain(&output.columns).cloned().collect(),
+        missing: expected.rows.iter().zip(1..).map(|(row, number)| (number, row.iter().chain(&after).cloned().collect())).collect(),
+        extra: output.rows.iter().map(|row| before.iter().chain(row).cloned().collect()).collect(),
+        ..diff
+    }
 }
 
 /// The columns that both sides have. Adds the columns, and the cells that cannot be read, to `diff`.
@@ -217,7 +255,16 @@ fn tables(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], mode: &G
             && let Some((values, _)) = plain::values(ty, texts).map_err(|error| error.to_string())?
         {
             let actual = actual.iter().map(|batch| measures(batch.column(at))).collect::<Result<Vec<_>, _>>()?.concat();
-            of_column = Some(Measures { tolerance, expected: measures(&values)?, actual });
+            let expected = measures(&values)?;
+            // Only the tolerance says which floats are equal, so they keep all of their digits.
+            if ty.is_floating() {
+                for (row, measure) in tables.expected.iter_mut().zip(&expected).chain(tables.actual.iter_mut().zip(&actual)) {
+                    if let (Some(cell), Some(Measure::Number(number))) = (row.last_mut(), measure) {
+                        *cell = Some(float_text(*number));
+                    }
+                }
+            }
+            of_column = Some(Measures { tolerance, expected, actual });
         }
         tables.measures.push(of_column);
     }
@@ -271,9 +318,12 @@ fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, String> {
 
 fn round(value: f64) -> String {
     let text = format!("{value:.11e}");
-    let rounded = text.parse::<f64>().unwrap_or(value);
-    let plain = (rounded + 0.0).to_string();
-    if plain.len() > 25 { format!("{rounded:e}") } else { plain }
+    float_text(text.parse().unwrap_or(value))
+}
+
+fn float_text(value: f64) -> String {
+    let plain = (value + 0.0).to_string();
+    if plain.len() > 25 { format!("{value:e}") } else { plain }
 }
 
 fn canonical_json(text: &str) -> String {

@@ -3,9 +3,11 @@
 mod before;
 mod output;
 mod problem;
+mod update;
 
 pub(crate) use before::Before;
 pub use problem::Problem;
+pub use update::Updates;
 
 use crate::capture::{Captured, Inputs};
 use crate::case::{Case, Expected};
@@ -59,6 +61,9 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, updat
         Err(TableError::Content { line, message }) => {
             (Table::default(), Vec::new(), Some(Problem::new(&UNREADABLE, path, line, message, CORRECT)))
         }
+        Err(error @ TableError::Io { .. }) => {
+            return Err(format!("{}: {error}; remove the file or choose another `output=`, and run `runi test --update`", UNREADABLE.id));
+        }
         Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
     };
     if expected.columns.is_empty() && expected.rows.is_empty() {
@@ -89,6 +94,7 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, updat
     if update {
         return actual()?.write(root, path).map(|()| Outcome::Updated).map_err(|error| error.to_string());
     }
+    diff.output = Some(actual()?);
     let is_sink = captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);
     let quarantined = if diff.lacks_rows() && is_sink { captured.quarantined() } else { Vec::new() };
     Ok(Outcome::Failed { differences: vec![(golden.sink.clone(), diff)], quarantined })

@@ -21,3 +21,5 @@ pub mod suite;
 pub mod synth;
 pub mod table;
 pub mod view;
+
+pub use golden::Updates;

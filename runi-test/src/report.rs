@@ -4,6 +4,7 @@ mod markdown;
 
 use crate::diff::{ChangedCell, InvalidCell, TableDiff};
 use crate::table::Row;
+use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::diagnostics::quoted_list;
 use runi_model::text::{number, plural};
 use serde::Serialize;
@@ -116,16 +117,19 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
     for note in notes(diff, shown) {
         line(out, format_args!("           {note}"));
     }
-    let whole = |cells: &Row| row_text(diff.columns.iter().zip(cells));
+    let whole =
+        |cells: &Row, is_added: bool| row_text(diff.columns.iter().zip(cells).filter(|(column, _)| diff.has_cell(column, is_added)));
     for change in diff.changed.iter().take(shown) {
         let texts = change.cells.iter().map(|cell| (&cell.column, changed_texts(cell).map(|text| quoted(text.as_deref()))));
         if is_golden {
             // Without a key, the first cells that stay the same tell the reader which row it is.
             let names_row =
                 |name: &String| diff.key.contains(name) || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name);
-            let name = diff.columns.iter().zip(&change.actual).filter(|(column, _)| names_row(column)).take(diff.key.len().max(2));
+            let name = diff.columns.iter().zip(&change.actual).filter(|(column, _)| names_row(column));
+            let name = row_text(name.filter(|(_, cell)| cell.is_some() || !diff.key.is_empty()).take(diff.key.len().max(2)));
+            let name = if name.is_empty() { name } else { format!(" ({name})") };
             let cells: Vec<String> = texts.map(|(column, [old, new])| format!("{column} {old} → {new}")).collect();
-            line(out, format_args!("           ~ row {} ({}): {}", change.row, row_text(name), cells.join(", ")));
+            line(out, format_args!("           ~ row {}{name}: {}", change.row, cells.join(", ")));
         } else {
             for (column, [old, new]) in texts {
                 line(out, format_args!("           row {}, `{column}`: expected {old}, got {new}", change.row));
@@ -133,13 +137,14 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
         }
     }
     for (row, cells) in diff.missing.iter().take(shown) {
-        line(out, format_args!("           - row {row}: {}", whole(cells)));
+        line(out, format_args!("           - row {row}: {}", whole(cells, false)));
     }
-    for cells in diff.extra.iter().take(shown) {
-        line(out, format_args!("           + {}", whole(cells)));
+    for (at, cells) in diff.extra.iter().enumerate().take(shown) {
+        let place = diff.extra_at.get(at).map(|row| format!("row {row}: ")).unwrap_or_default();
+        line(out, format_args!("           + {place}{}", whole(cells, true)));
     }
     for moved in diff.moved.iter().take(shown) {
-        line(out, format_args!("           > row {} is now row {}: {}", moved.row, moved.to, whole(&moved.cells)));
+        line(out, format_args!("           > row {} is now row {}: {}", moved.row, moved.to, whole(&moved.cells, true)));
     }
     let hidden = hidden_rows(diff, shown);
     if hidden > 0 {
@@ -152,6 +157,9 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
 
 /// `2 changed, 1 added, 40 unchanged`, and the key.
 fn headline(diff: &TableDiff) -> String {
+    if diff.problem.as_ref().is_some_and(|problem| problem.code == UNREADABLE.id) {
+        return format!("an update replaces the whole file with {}", plural(diff.extra.len() as u64, "row"));
+    }
     let counts = [
         (diff.changed.len(), "changed"),
         (diff.missing.len(), "removed"),
@@ -169,7 +177,11 @@ fn headline(diff: &TableDiff) -> String {
 /// The differences of columns and types.
 fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
     let missing = diff.missing_columns.iter().map(|column| format!("missing column `{column}`"));
-    let extra = diff.extra_columns.iter().map(|column| format!("unexpected column `{column}`"));
+    let extra = diff.extra_columns.iter().zip(&diff.samples).map(|(column, values)| {
+        let values: Vec<String> = values.iter().map(|value| quoted(value.as_deref())).collect();
+        let start = if values.is_empty() { "" } else { ", which starts with " };
+        format!("unexpected column `{column}`{start}{}", values.join(", "))
+    });
     let invalid = |InvalidCell { row, column, text, ty }: &InvalidCell| {
         format!("row {row}, `{column}`: expected {}, which is not a valid {ty}", quoted(Some(text.as_str())))
     };

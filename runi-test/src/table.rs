@@ -3,6 +3,7 @@
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_engine::source::plain;
+use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::text::plural;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -33,6 +34,8 @@ pub enum TableError {
     Missing,
     #[error("`{path}`: {FORMATS}")]
     Format { path: String },
+    #[error("{}: `{path}` would have {bytes} bytes, but a golden can have at most {}; use a smaller `input=`, or `columns=`", UNREADABLE.id, MAX_BYTES)]
+    TooLarge { path: String, bytes: usize },
     #[error("cannot {action} `{path}`: {source}")]
     Io {
         /// `read` or `write`.
@@ -80,7 +83,7 @@ impl Table {
     /// Writes a golden in the format of its extension. `path` is relative to the workspace.
     ///
     /// # Errors
-    /// The file cannot be written, or has an unknown extension.
+    /// The file cannot be written, would be too large to be read, or has an unknown extension.
     pub fn write(&self, workspace: &Path, path: &str) -> Result<(), TableError> {
         let text = match extension(path) {
             Some("csv") => self.to_csv(""),
@@ -88,6 +91,9 @@ impl Table {
             Some("jsonl" | "ndjson") => self.json_lines("").into_iter().map(|line| line + "\n").collect(),
             _ => return Err(TableError::Format { path: path.to_owned() }),
         };
+        if text.len() > MAX_BYTES {
+            return Err(TableError::TooLarge { path: path.to_owned(), bytes: text.len() });
+        }
         let written = runi_state::path_without_links(workspace, path).and_then(|path| runi_state::write_file(&path, text.as_bytes()));
         written.map_err(|source| TableError::Io { action: "write", path: path.to_owned(), source })
     }

@@ -37,6 +37,7 @@ Contract: Place
 const HEADER: &str = "id,place,level,at\n";
 const ROWS: [&str; 3] = ["1,Oslo,1.5,2026-01-05T10:00:00Z\n", "2,Rome,2.5,2026-01-05T11:00:00Z\n", "3,Bern,3.5,2026-01-05T12:00:00Z\n"];
 const FILE: &str = "  @sink(type=json, path=\"out/latest.jsonl\", contract=Latest)\n";
+const TABLE: &str = "  @sink(type=delta, path=\"out/latest\", contract=Latest, mode=merge)\n";
 const PLAIN: &str = "  @sink(type=json, path=\"out/plain.jsonl\")\n";
 
 /// A scenario with these sinks. Each golden has the name of its file, further arguments, and its text unless the file is missing.
@@ -76,6 +77,7 @@ fn each_mode_accepts_only_its_own_differences() {
         ("tolerance=0.3%", &level, "failed"),
         ("tolerance=2s", &late, "passed"),
         ("tolerance=\"5, 1999ms\"", &late, "failed"),
+        ("tolerance=0", &all().replace("2.5", "2.5000000000001"), "failed"),
         ("ignore=at", &late, "passed"),
         ("columns=\"id, place\"", "id,place\n1,Oslo\n2,Rome\n3,Bern\n", "passed"),
         ("columns=\"id, level\"", &level, "failed"),
@@ -208,8 +210,7 @@ fn a_previous_source_reads_the_rows_before_the_run() {
 
 #[test]
 fn the_rows_before_a_run_are_never_real() {
-    let sink = "  @sink(type=delta, path=\"out/latest\", contract=Latest, mode=merge)\n";
-    let space = space(sink, &[("out.csv", "before=\"./data/people.csv\"", None)]);
+    let space = space(TABLE, &[("out.csv", "before=\"./data/people.csv\"", None)]);
     space.write("contracts/person.contract", "Contract: Person\n  id  int64\n  place  string  @pii(address) @mask(null)\n");
     let source = "@source(type=csv, path=\"data/people.csv\", contract=Person) as people";
     space.write(
@@ -217,7 +218,7 @@ fn the_rows_before_a_run_are_never_real() {
         format!("Feature: People\n\nScenario: People\n  {source}\n  @sink(type=csv, path=\"out/p.csv\", contract=Person)\n"),
     );
     space.write("data/people.csv", "id,place\n7,Secret Street\n");
-    space.runi(&["test"]).exits(1).stderr_has(&["E0502", "`data/people.csv` has real rows"]);
+    space.runi(&["test"]).exits(1).stderr_has(&["E0502", "`data/people.csv` has real rows", "give `before=` a file of made-up rows"]);
 }
 
 #[test]
@@ -236,6 +237,69 @@ fn a_bad_file_gets_a_code_and_its_line() {
     ];
     let space = space(FILE, &cases.map(|(file, arguments, text, _)| (file, arguments, text)));
     space.runi(&["test"]).exits(1).stdout_has(&cases.map(|case| case.3)).stdout_has(&["golden/missing.csv (features/readings.dsl:6)"]);
+}
+
+#[test]
+fn a_golden_never_writes_its_own_input() {
+    let space = space(TABLE, &[("./in.csv", "", None), ("a.csv", "before=\"./golden/a.csv\"", Some(HEADER))]);
+    space.runi(&["test", "--update", "--yes"]).exits(1).stderr_has(&[
+        "E0406",
+        "`golden/in.csv` contains data",
+        "`golden/a.csv` contains data",
+    ]);
+}
+
+#[test]
+fn a_preview_shows_what_an_update_replaces() {
+    let goldens = [
+        ("other.csv", "columns=id", Some("name\nAda\n")),
+        ("narrow.csv", "columns=\"id, place\"", Some("id\n1\n")),
+        ("bad.csv", "", Some("id\n1,2\n")),
+        ("order.csv", "columns=place, order=strict", Some("place\nRome\nOslo\n")),
+        ("null.csv", "columns=\"id, at\"", Some("id,at\n1,\n2,\n9,\n")),
+    ];
+    let space = space(PLAIN, &goldens);
+    space.write("golden/in.csv", format!("{HEADER}1,Oslo,,\n2,Rome,,\n3,Oslo,,\n"));
+    space.runi(&["test"]).exits(1).stdout_has(&[
+        "1 row removed, 3 added\n",
+        "- row 1: name=`Ada`\n           + id=`1`\n",
+        "unexpected column `place`, which starts with `Oslo`, `Rome`, `Oslo`",
+        "an update replaces the whole file with 3 rows",
+        "1 row added, 2 unchanged\n           + row 1: place=`Oslo`",
+        "~ row 3: id `9` → `3`",
+    ]);
+}
+
+#[test]
+fn a_chain_is_updated_in_order_with_the_rows_that_were_shown() {
+    let goldens = [
+        ("second.csv", "before=\"golden/first.csv\", columns=\"id, place\"", Some("id,place\n9,Old\n")),
+        ("first.csv", "before=\"golden/start.csv\"", Some("id,place\n9,Stale\n")),
+    ];
+    let space = space(TABLE, &goldens);
+    space.write("golden/start.csv", "id,place\n9,New\n");
+    let updated = space.runi(&["test", "--update", "--yes"]).exits(0);
+    updated.stderr_has(&["place `Old` → `New`", "0 failed, 2 updated"]);
+    assert_eq!(space.text("golden/second.csv"), "id,place\n1,Oslo\n2,Rome\n3,Bern\n9,New\n");
+}
+
+#[test]
+fn goldens_share_a_file_only_if_they_agree() {
+    let space = space(FILE, &[("a.csv", "", None), ("./a.csv", "sink=metrics", None), ("b.csv", "", None), ("b.csv", "key=id", None)]);
+    space
+        .runi(&["test", "--update", "--yes"])
+        .exits(1)
+        .stdout_has(&["E0406: the goldens at features/readings.dsl:6 and features/readings.dsl:7"]);
+    assert!(!space.exists("golden/a.csv"));
+    assert_eq!(space.text("golden/b.csv"), all());
+}
+
+#[test]
+fn a_golden_that_could_not_be_read_again_is_not_written() {
+    let sinks = format!("  @step(name=Long)\n    @do   select repeat(place, 1500000) as place from readings\n{PLAIN}");
+    let space = space(&sinks, &[("out.csv", "", Some("place\n"))]);
+    space.runi(&["test", "--update", "--yes"]).exits(1).stdout_has(&["E1404: `golden/out.csv` would have 18000009 bytes"]);
+    assert_eq!(space.text("golden/out.csv"), "place\n");
 }
 
 #[test]

@@ -46,6 +46,7 @@ pub fn check_across_scenarios(
         }
     }
     files_with_data(scenarios, links, &mut found);
+    goldens_into_inputs(scenarios, links, &mut found);
     let labeled_sinks = LabeledSinks::new(scenarios, links);
     let labeled_sources = LabeledSources::new(scenarios, links);
     found.extend(shown_of_computed(scenarios, &labeled_sinks, contract));
@@ -88,6 +89,11 @@ pub fn check_across_scenarios(
 /// A golden with real rows.
 fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagnostic {
     let place = golden.file.place(file);
+    if golden.is_before {
+        let mut problem = golden_leak(place, &golden.sink, &[]).with_help("give `before=` a file of made-up rows");
+        problem.message = format!("the golden of `{}` would contain the real rows of `before=`", golden.sink);
+        return problem;
+    }
     if !golden.columns.is_empty() {
         return golden_leak(place, &golden.sink, &golden.columns);
     }
@@ -127,6 +133,20 @@ fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec
                 let place = Place { path: (*file).to_owned(), at: at.clone() };
                 let problem = if is_golden { golden_into_data } else { alert_into_data };
                 found.push(problem(place, target, first.clone(), *reads));
+            }
+        }
+    }
+}
+
+/// Reports goldens whose update would replace a file that they read themselves.
+fn goldens_into_inputs(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec<Diagnostic>) {
+    for (file, facts) in scenarios {
+        for (golden, input, read_at) in &facts.golden_reads {
+            let Some((output, written_at)) = facts.goldens.get(*golden) else { continue };
+            let is_matched = is_glob(input) && matcher(input).is_some_and(|glob| glob.is_match(output.as_str()));
+            if is_matched || links.resolve(input) == links.resolve(output) {
+                let [written, read] = [written_at, read_at].map(|at| Place { path: (*file).to_owned(), at: at.clone() });
+                found.push(golden_into_data(written, output, read, true));
             }
         }
     }

@@ -153,6 +153,8 @@ pub struct ScenarioFacts {
     pub sinks: Vec<EndpointFacts>,
     /// The files with rows for its goldens, where the golden shows something about sensitive fields of these rows.
     pub(crate) golden_inputs: Vec<GoldenInput>,
+    /// Each file that a golden reads, with the position of this golden in `goldens`.
+    pub(crate) golden_reads: Vec<(usize, String, At)>,
     /// The files to which it appends alerts, and where the feature file specifies them.
     pub(crate) alerts: Vec<(String, At)>,
     /// The files of its goldens, which `runi test --update` overwrites.
@@ -249,6 +251,8 @@ pub(crate) struct GoldenInput {
     pub(super) sink: String,
     /// The file of the golden.
     pub(super) output: String,
+    /// Whether `before=` names the file.
+    pub(super) is_before: bool,
     /// The columns of the sink that show something.
     pub(super) columns: Vec<String>,
     /// The sensitive fields that decide which rows the sink has.

@@ -134,18 +134,20 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     }
     let interval = of_tests(checker.scenario);
     let in_tests = |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
-    let mut inputs = Vec::new();
+    let (mut inputs, mut reads) = (Vec::new(), Vec::new());
     for (source, file) in files {
         if !sources.contains(&source.value) {
             report_unknown_source(checker, &source);
         }
         let place = ctx.place(file.range);
         let Some(path) = ctx.interpolate(&file.value, &place).map(in_tests) else { continue };
+        reads.push((checker.facts.goldens.len(), normalize_path(&path), place.at.clone()));
         checker.require(RequirementKind::GoldenInput, path.clone(), place);
         inputs.push((source.value, path));
     }
     let place = ctx.place(golden.output.range);
     let output = ctx.interpolate(&golden.output.value, &place).map(in_tests)?;
+    let position = checker.facts.goldens.len();
     checker.facts.goldens.push((normalize_path(&output), place.at.clone()));
     checker.require(RequirementKind::Golden, output.clone(), place);
     let sink = match golden.args.named("sink") {
@@ -166,6 +168,9 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
     add_golden_rows(checker, sinks, &sink, &inputs, &output);
     let mode = golden_mode::mode(checker, golden, sinks, &sink);
     let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
+    let before_place = golden.args.named("before").map(|value| ctx.place(value.range));
+    reads.extend(before.as_ref().zip(before_place).map(|(path, place)| (position, normalize_path(path), place.at)));
+    checker.facts.golden_reads.extend(reads);
     (ctx.error_count() == errors_before).then(|| GoldenNode { inputs, output, sink, before, mode, origin: checker.origin(golden.range) })
 }
 
@@ -209,6 +214,7 @@ fn check_golden_leak(
         if let Some(location) = location.filter(|_| !(columns.is_empty() && chosen_by.is_empty())) {
             let file = EndpointFacts::new(path.clone(), location.format.record_format(), place.at.clone());
             checker.facts.golden_inputs.push(GoldenInput {
+                is_before: false,
                 file,
                 sink: sink.to_owned(),
                 output: golden.output.value.clone(),

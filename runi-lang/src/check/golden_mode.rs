@@ -125,14 +125,11 @@ pub(super) fn before(
         ctx.emit(bad_argument(place, format!("`{sink}` does not depend on the rows that it had before"), help));
         return None;
     }
-    if normalize_path(value.value.as_str()) == normalize_path(&golden.output.value) {
-        ctx.emit(bad_argument(place, "`before=` and `output=` are the same file", "copy the rows before the run to a file of their own"));
-        return None;
-    }
     checker.require(RequirementKind::GoldenInput, path.clone(), place.clone());
     // The rows of the file stay in the table and reach the golden, so none of them may be real.
     let format = Location::from_path(path.clone()).map_or_else(Format::json, |location| location.format);
     checker.facts.golden_inputs.push(GoldenInput {
+        is_before: true,
         file: EndpointFacts::new(normalize_path(&path), format.record_format(), place.at),
         sink: sink.to_owned(),
         output: golden.output.value.clone(),

@@ -104,12 +104,19 @@ impl Tables {
     }
 
     /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are none.
-    pub(super) fn pairs(&self, key: &[usize]) -> Pairs {
+    pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> Pairs {
         let mut pairs = Pairs { actual: vec![None; self.expected.len()], expected: vec![None; self.actual.len()] };
         // If the order is the same, it has to decide between rows that are within the tolerance of each other.
         if self.expected.len() == self.actual.len() && (0..self.actual.len()).all(|row| self.is_same_row(row, row)) {
             (0..self.actual.len()).for_each(|row| pairs.join(row, row));
             return pairs;
+        }
+        // Rows that repeat would otherwise seem to move when a row is added before them.
+        if is_ordered {
+            let is_same = |(one, other): &(usize, usize)| self.is_same_row(*one, *other);
+            let start = (0..self.expected.len()).zip(0..self.actual.len()).take_while(is_same).count();
+            let end = (start..self.expected.len()).rev().zip((start..self.actual.len()).rev()).take_while(is_same);
+            (0..start).zip(0..start).chain(end).for_each(|(one, other)| pairs.join(one, other));
         }
         let exact: Vec<usize> = (0..self.measures.len()).filter(|column| self.measures[*column].is_none()).collect();
         let mut comparisons = MAX_COMPARISONS;

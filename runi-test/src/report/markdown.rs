@@ -63,7 +63,9 @@ fn table(diff: &TableDiff) -> String {
     shown.truncate(MAX_COLUMNS);
     shown.sort_unstable();
     let line = |change: &str, row: String, cells: Vec<String>| format!("| {change} | {row} | {} |", cells.join(" | "));
-    let plain = |row: &Row| -> Vec<String> { shown.iter().map(|at| cell(row[*at].as_deref())).collect() };
+    let plain = |row: &Row, is_added: bool| -> Vec<String> {
+        shown.iter().map(|at| if diff.has_cell(&diff.columns[*at], is_added) { cell(row[*at].as_deref()) } else { String::new() }).collect()
+    };
     let mut lines = Vec::new();
     for changed in diff.changed.iter().take(SHOWN) {
         let one = |at: &usize| match changed.cells.iter().find(|cell| cell.column == diff.columns[*at]) {
@@ -75,9 +77,12 @@ fn table(diff: &TableDiff) -> String {
         };
         lines.push(line("changed", changed.row.to_string(), shown.iter().map(one).collect()));
     }
-    lines.extend(diff.missing.iter().take(SHOWN).map(|(row, cells)| line("removed", row.to_string(), plain(cells))));
-    lines.extend(diff.extra.iter().take(SHOWN).map(|cells| line("added", String::new(), plain(cells))));
-    lines.extend(diff.moved.iter().take(SHOWN).map(|moved| line("moved", format!("{} → {}", moved.row, moved.to), plain(&moved.cells))));
+    lines.extend(diff.missing.iter().take(SHOWN).map(|(row, cells)| line("removed", row.to_string(), plain(cells, false))));
+    let place = |at: usize| diff.extra_at.get(at).map(usize::to_string).unwrap_or_default();
+    lines.extend(diff.extra.iter().enumerate().take(SHOWN).map(|(at, cells)| line("added", place(at), plain(cells, true))));
+    lines.extend(
+        diff.moved.iter().take(SHOWN).map(|moved| line("moved", format!("{} → {}", moved.row, moved.to), plain(&moved.cells, true))),
+    );
     if lines.is_empty() || shown.is_empty() {
         return String::new();
     }

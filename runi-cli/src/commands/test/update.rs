@@ -4,8 +4,9 @@ use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use clap::Args;
+use runi_test::Updates;
 use runi_test::report::TestResult;
-use runi_test::suite::{Selection, Suite, Test};
+use runi_test::suite::Suite;
 use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -45,37 +46,50 @@ impl UpdateArgs {
     }
 
     /// Writes the accepted goldens, and replaces their results.
-    pub(super) fn update(
-        self,
-        suite: &Suite<'_>,
-        selection: &Selection,
-        results: &mut [TestResult],
-        shell: &Shell,
-    ) -> Result<(), CommandError> {
+    pub(super) fn update(self, suite: &Suite<'_>, results: &mut [TestResult], shell: &Shell) -> Result<(), CommandError> {
         // If nobody can answer, the failed tests show what would change.
         if !(self.yes || (self.update || self.review) && can_ask()) {
             return Ok(());
         }
-        let tests = suite.tests(selection);
-        let mut pending: Vec<(&Test<'_>, &mut TestResult)> = Vec::new();
-        for result in results.iter_mut().filter(|result| result.is_pending()) {
-            let test = tests.iter().find(|test| test.name == result.name && format!("{}:{}", test.path, test.line) == result.place);
-            pending.extend(test.map(|test| (test, result)));
-        }
-        if self.review {
-            return review(suite, pending, shell);
-        }
-        if self.yes {
-            pending.iter().for_each(|(_, result)| shell.message(&change(&result.to_text())));
-        } else if !pending.is_empty() {
-            pending.iter().for_each(|(_, result)| shell.error_text(&change(&result.to_text())));
-            let question = format!("Overwrite {}? [y/N]", plural(pending.len() as u64, "golden"));
-            if !matches!(ask(&question, shell)?.as_deref(), Some("y" | "yes")) {
+        let mut updates = Updates::new(*suite, results);
+        loop {
+            let pending = updates.next_round(results);
+            if pending.is_empty() {
+                return Ok(());
+            }
+            let goes_on = if self.review {
+                review(&mut updates, &pending, results, shell)?
+            } else {
+                self.accept_all(&mut updates, &pending, results, shell)?
+            };
+            for place in updates.end_round(results) {
+                shell.status(Tone::Note, "Untested", &format!("the golden at {place} reads an updated file; run `runi test`"));
+            }
+            if !goes_on {
                 return Ok(());
             }
         }
-        pending.into_iter().for_each(|(test, result)| *result = suite.run_test(test, true));
-        Ok(())
+    }
+
+    /// Returns whether the user has agreed.
+    fn accept_all(
+        self,
+        updates: &mut Updates<'_>,
+        pending: &[usize],
+        results: &mut [TestResult],
+        shell: &Shell,
+    ) -> Result<bool, CommandError> {
+        if self.yes {
+            pending.iter().for_each(|at| shell.message(&change(&results[*at].to_text())));
+        } else {
+            pending.iter().for_each(|at| shell.error_text(&change(&results[*at].to_text())));
+            let question = format!("Overwrite {}? [y/N]", plural(pending.len() as u64, "golden"));
+            if !matches!(ask(&question, shell)?.as_deref(), Some("y" | "yes")) {
+                return Ok(false);
+            }
+        }
+        pending.iter().for_each(|at| updates.accept(results, *at));
+        Ok(true)
     }
 
     /// Says how to accept the goldens that still differ.
@@ -101,23 +115,23 @@ fn change(text: &str) -> String {
     lines.join("\n").replacen("  FAILED", "  change", 1)
 }
 
-/// Each accepted golden is written at once, so it stays if the user stops.
-fn review(suite: &Suite<'_>, pending: Vec<(&Test<'_>, &mut TestResult)>, shell: &Shell) -> Result<(), CommandError> {
+/// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this case.
+fn review(updates: &mut Updates<'_>, pending: &[usize], results: &mut [TestResult], shell: &Shell) -> Result<bool, CommandError> {
     let count = pending.len();
-    for (at, (test, result)) in pending.into_iter().enumerate() {
-        shell.error_text(&change(&result.to_text()));
+    for (done, &at) in pending.iter().enumerate() {
+        shell.error_text(&change(&results[at].to_text()));
         loop {
-            match ask(&format!("Golden {} of {count}: [a]ccept, [s]kip, show all [r]ows, or [q]uit?", at + 1), shell)?.as_deref() {
+            match ask(&format!("Golden {} of {count}: [a]ccept, [s]kip, show all [r]ows, or [q]uit?", done + 1), shell)?.as_deref() {
                 Some("a" | "accept") => {
-                    *result = suite.run_test(test, true);
+                    updates.accept(results, at);
                     break;
                 }
                 Some("s" | "skip") => break,
-                Some("r" | "rows") => shell.error_text(&change(&result.to_full_text())),
-                Some("q" | "quit") | None => return Ok(()),
+                Some("r" | "rows") => shell.error_text(&change(&results[at].to_full_text())),
+                Some("q" | "quit") | None => return Ok(false),
                 Some(_) => {}
             }
         }
     }
-    Ok(())
+    Ok(true)
 }

@@ -1,0 +1,155 @@
+//! Updates goldens in rounds, because one golden can read the file of another.
+
+use crate::capture::capture;
+use crate::report::{Outcome, TestResult};
+use crate::suite::{Definition, Selection, Suite, Test};
+use crate::table::Table;
+use runi_model::diagnostics::sinks::SAME_TARGET;
+use runi_model::ir::GoldenNode;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// A golden of the workspace. Its paths are resolved, so that one file has one name.
+struct Golden<'a> {
+    test: Test<'a>,
+    node: &'a GoldenNode,
+    reads: Vec<PathBuf>,
+    output: PathBuf,
+    /// The position of its result. `None` if it is not selected.
+    result: Option<usize>,
+}
+
+impl Golden<'_> {
+    fn reads_any(&self, files: &BTreeSet<PathBuf>) -> bool {
+        self.reads.iter().any(|file| files.contains(file))
+    }
+
+    fn place(&self) -> String {
+        format!("{}:{}", self.test.path, self.test.line)
+    }
+}
+
+/// The updates of one command. Each method takes the same results.
+pub struct Updates<'a> {
+    suite: Suite<'a>,
+    goldens: Vec<Golden<'a>>,
+    /// Positions of results. Each is offered once.
+    offered: BTreeSet<usize>,
+    /// The files that were written in this round.
+    written: BTreeSet<PathBuf>,
+}
+
+impl<'a> Updates<'a> {
+    #[must_use]
+    pub fn new(suite: Suite<'a>, results: &[TestResult]) -> Self {
+        let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
+        let root = real(suite.root.to_owned());
+        let mut goldens = Vec::new();
+        for test in suite.tests(&Selection::default()) {
+            let Definition::Golden(_, node) = test.definition else { continue };
+            let reads = node.inputs.iter().map(|(_, path)| path).chain(&node.before).map(|path| real(root.join(path))).collect();
+            let mut golden = Golden { test, node, reads, output: real(root.join(&node.output)), result: None };
+            let place = golden.place();
+            golden.result = results.iter().position(|result| result.name == golden.test.name && result.place == place);
+            goldens.push(golden);
+        }
+        Self { suite, goldens, offered: BTreeSet::new(), written: BTreeSet::new() }
+    }
+
+    /// The positions of the results that can be accepted now. It is empty at the end. Goldens that cannot be updated become broken.
+    pub fn next_round(&mut self, results: &mut [TestResult]) -> Vec<usize> {
+        loop {
+            let is_open = |at: &usize| results[*at].is_pending() && !self.offered.contains(at);
+            let open: Vec<(&Golden<'_>, usize)> =
+                self.goldens.iter().filter_map(|golden| Some((golden, golden.result.filter(is_open)?))).collect();
+            let waiting = self.waiting(open.iter().map(|(golden, _)| golden.output.clone()).collect());
+            let (later, now): (Vec<_>, Vec<_>) = open.into_iter().partition(|(golden, _)| waiting.contains(&golden.output));
+            if now.is_empty() {
+                for (golden, at) in later {
+                    let why = "depends on goldens that read each other's files in a circle; give the first one an input of its own";
+                    results[at].outcome = Outcome::Broken { message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output) };
+                }
+                return Vec::new();
+            }
+            let mut ready = Vec::new();
+            for (golden, at) in now {
+                match output(&results[at]).and_then(|rows| self.conflict(golden, rows)) {
+                    Some(message) => results[at].outcome = Outcome::Broken { message },
+                    None => ready.push(at),
+                }
+            }
+            if !ready.is_empty() {
+                self.offered.extend(ready.iter().copied());
+                return ready;
+            }
+        }
+    }
+
+    /// Writes the rows that the result at this position has shown. The test does not run again.
+    pub fn accept(&mut self, results: &mut [TestResult], at: usize) {
+        let Some((golden, rows)) = self.goldens.iter().find(|golden| golden.result == Some(at)).zip(output(&results[at])) else { return };
+        let written = rows.write(self.suite.root, &golden.node.output);
+        if written.is_ok() {
+            self.written.insert(golden.output.clone());
+        }
+        results[at].outcome = written.map_or_else(|error| Outcome::Broken { message: error.to_string() }, |()| Outcome::Updated);
+    }
+
+    /// Runs the goldens again whose files were written. Returns the places of those that read one of them, but are not selected.
+    pub fn end_round(&mut self, results: &mut [TestResult]) -> Vec<String> {
+        let written = std::mem::take(&mut self.written);
+        let mut unselected = Vec::new();
+        for golden in &self.goldens {
+            let reads = golden.reads_any(&written);
+            match golden.result {
+                Some(at) if reads || written.contains(&golden.output) && !matches!(results[at].outcome, Outcome::Updated) => {
+                    results[at] = self.suite.run_test(&golden.test, false);
+                }
+                None if reads => unselected.push(golden.place()),
+                _ => {}
+            }
+        }
+        unselected
+    }
+
+    /// The files whose rows depend on one of `changing`, also through other goldens.
+    fn waiting(&self, mut changing: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+        let mut waiting = BTreeSet::new();
+        loop {
+            let count = waiting.len();
+            let readers = self.goldens.iter().filter(|golden| golden.result.is_some() && golden.reads_any(&changing));
+            waiting.extend(readers.map(|golden| golden.output.clone()));
+            if waiting.len() == count {
+                return waiting;
+            }
+            changing.extend(waiting.iter().cloned());
+        }
+    }
+
+    /// Says so if another golden of the same file would fail with these rows.
+    fn conflict(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
+        let mut others = self.goldens.iter().filter(|other| other.output == golden.output && other.result != golden.result);
+        let other = others.find(|other| matches!(self.judge(other, rows), Some(Outcome::Failed { .. })))?;
+        Some(format!(
+            "{}: the goldens at {} and {} need different rows in `{}`; give one of them another `output=`",
+            SAME_TARGET.id,
+            golden.place(),
+            other.place(),
+            golden.node.output
+        ))
+    }
+
+    /// The outcome of a golden if its file had these rows. `None` if it cannot run.
+    fn judge(&self, golden: &Golden<'_>, rows: &Table) -> Option<Outcome> {
+        let case = self.suite.case(&golden.test).ok()?;
+        let directory = tempfile::tempdir().ok()?;
+        rows.write(directory.path(), &golden.node.output).ok()?;
+        super::judge(golden.node, &capture(&case.pipeline, &case.inputs).ok()?, directory.path(), false).ok()
+    }
+}
+
+/// The rows that a failed golden was compared with.
+fn output(result: &TestResult) -> Option<&Table> {
+    let Outcome::Failed { differences, .. } = &result.outcome else { return None };
+    differences.first()?.1.output.as_ref()
+}
