@@ -22,12 +22,11 @@ pub(crate) enum Expected {
 
 impl Case {
     /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
-    /// With `update`, a golden that differs is overwritten.
     #[must_use]
-    pub fn run(&self, pipeline: &Pipeline, update: bool) -> Outcome {
+    pub fn run(&self, pipeline: &Pipeline) -> Outcome {
         let captured = capture(pipeline, &self.inputs).map_err(|error| error.to_string());
         let outcome = captured.and_then(|captured| match &self.expected {
-            Expected::Golden(golden) => golden::judge(golden, &captured, &self.inputs.root, update),
+            Expected::Golden(golden) => golden::judge(golden, &captured, &self.inputs.root),
             Expected::Tables(example) => example::judge(example, &captured),
         });
         outcome.unwrap_or_else(|message| Outcome::Broken { message })

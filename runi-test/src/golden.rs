@@ -40,8 +40,8 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Res
     Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone()) })
 }
 
-/// Compares an output with its golden. With `update`, overwrites the golden if it differs.
-pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, update: bool) -> Result<Outcome, String> {
+/// Compares an output with its golden.
+pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Result<Outcome, String> {
     let Output { rows, key, left_out } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
     let actual = || Table::from_batches(&schema, &batches);
@@ -90,9 +90,6 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path, updat
     }
     if diff.is_empty() {
         return Ok(Outcome::Passed);
-    }
-    if update {
-        return actual()?.write(root, path).map(|()| Outcome::Updated).map_err(|error| error.to_string());
     }
     diff.output = Some(actual()?);
     let is_sink = captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);

@@ -68,7 +68,7 @@ impl Suite<'_> {
 
 fn run(test: &Test<'_>, case: &Case, repeat: Repeat) -> TestRuns {
     let start = Instant::now();
-    let attempt = || test.result(case.run(&case.pipeline, false));
+    let attempt = || test.result(case.run(&case.pipeline));
     let mut all = TestRuns::once(attempt(), Duration::ZERO);
     while match repeat {
         Repeat::Failures => all.failures == all.runs && all.runs < TRIES && start.elapsed() < PATIENCE,

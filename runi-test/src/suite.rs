@@ -16,13 +16,11 @@ use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The tests to run, and how.
+/// The tests to run.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     /// The scenarios and steps whose tests run. `None` for all.
     selected: Option<Selected>,
-    /// Whether goldens are overwritten with the actual output.
-    pub update: bool,
 }
 
 /// Slugs.
@@ -37,9 +35,9 @@ impl Selection {
     ///
     /// # Errors
     /// A name matches neither a step nor a scenario.
-    pub fn select(workspace: &Workspace, names: &[String], update: bool) -> Result<Self, SelectError> {
+    pub fn select(workspace: &Workspace, names: &[String]) -> Result<Self, SelectError> {
         if names.is_empty() {
-            return Ok(Self { selected: None, update });
+            return Ok(Self { selected: None });
         }
         let scenarios: Vec<&ScenarioFacts> = workspace.scenarios().map(|(_, scenario)| scenario).collect();
         let steps: Vec<String> = workspace.lookup().step_names();
@@ -58,7 +56,7 @@ impl Selection {
             }
             selected.steps.extend(matching_steps);
         }
-        Ok(Self { selected: Some(selected), update })
+        Ok(Self { selected: Some(selected) })
     }
 
     #[must_use]
@@ -161,15 +159,13 @@ impl<'a> Suite<'a> {
     }
 
     #[must_use]
-    pub fn run_test(&self, test: &Test<'_>, update: bool) -> TestResult {
-        test.result(self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline, update)))
+    pub fn run_test(&self, test: &Test<'_>) -> TestResult {
+        test.result(self.case(test).map_or_else(|message| Outcome::Broken { message }, |case| case.run(&case.pipeline)))
     }
 
     /// Runs the selected tests, each once.
     #[must_use]
     pub fn run(&self, selection: &Selection) -> Vec<TestResult> {
-        let tests = self.tests(selection);
-        let runs = if selection.update { self.update_all(&tests) } else { self.run_all(&tests, Repeat::Times(1)) };
-        runs.into_iter().map(|runs| runs.result).collect()
+        self.run_all(&self.tests(selection), Repeat::Times(1)).into_iter().map(|runs| runs.result).collect()
     }
 }

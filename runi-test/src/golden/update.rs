@@ -103,7 +103,7 @@ impl<'a> Updates<'a> {
             let reads = golden.reads_any(&written);
             match golden.result {
                 Some(at) if reads || written.contains(&golden.output) && !matches!(results[at].outcome, Outcome::Updated) => {
-                    results[at] = self.suite.run_test(&golden.test, false);
+                    results[at] = self.suite.run_test(&golden.test);
                 }
                 None if reads => unselected.push(golden.place()),
                 _ => {}
@@ -144,7 +144,7 @@ impl<'a> Updates<'a> {
         let case = self.suite.case(&golden.test).ok()?;
         let directory = tempfile::tempdir().ok()?;
         rows.write(directory.path(), &golden.node.output).ok()?;
-        super::judge(golden.node, &capture(&case.pipeline, &case.inputs).ok()?, directory.path(), false).ok()
+        super::judge(golden.node, &capture(&case.pipeline, &case.inputs).ok()?, directory.path()).ok()
     }
 }
 

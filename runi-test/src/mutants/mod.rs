@@ -237,14 +237,14 @@ fn prepare(
     let cases: Vec<Option<Case>> = tests.iter().map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok())).collect();
     let times = in_parallel(&cases, |case| {
         let (case, start) = (case.as_ref()?, Instant::now());
-        matches!(case.run(&case.pipeline, false), Outcome::Passed).then(|| start.elapsed().as_nanos())
+        matches!(case.run(&case.pipeline), Outcome::Passed).then(|| start.elapsed().as_nanos())
     });
     let (mut prepared, mut failed) = (BTreeMap::new(), Vec::new());
     for (((at, test), case), nanos) in tests.into_iter().zip(cases).zip(times) {
         if let Some((case, nanos)) = case.zip(nanos) {
             prepared.insert(at, Prepared { name: test.name.clone(), case, nanos });
         } else {
-            failed.push(suite.run_test(test, false));
+            failed.push(suite.run_test(test));
         }
     }
     if failed.is_empty() { Ok(prepared) } else { Err(failed) }
@@ -270,7 +270,7 @@ fn judge(
     runs.sort_by_key(|(_, test, _)| test.nanos);
     let mut is_invalid = false;
     for (_, test, pipeline) in &runs {
-        match test.case.run(pipeline, false) {
+        match test.case.run(pipeline) {
             Outcome::Passed => {}
             Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => return Err(message),
             // The engine cannot plan it.

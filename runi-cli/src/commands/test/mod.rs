@@ -91,7 +91,7 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names, false)?;
+    let selection = Selection::select(suite.workspace, &args.names)?;
     let mut tests = suite.tests(&selection);
     if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {
         return Err(CommandError::usage("the selected scenarios and steps have no goldens and no examples")

@@ -38,7 +38,7 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
         Err(exit) => return Ok(exit),
     };
     let (root, engine) = (workspace::root(global)?, workspace::engine());
-    let selection = Selection::select(&workspace, &args.names, false)?;
+    let selection = Selection::select(&workspace, &args.names)?;
     let changes = args.changed_since.as_ref().map(|revision| changed_bytes(&workspace, &root, revision)).transpose()?;
     let touched = |path: &str, bytes: Range<usize>| {
         let overlaps = |changed: &Range<usize>| changed.start < bytes.end && bytes.start < changed.end;

@@ -80,7 +80,7 @@ impl Watch {
             return Ok(());
         }
         let suite = Suite { workspace: &self.workspace, pipelines: &runnable.pipelines, engine: &*engine, root: &self.root };
-        let tests = suite.tests(&Selection::select(&self.workspace, &args.names, false)?);
+        let tests = suite.tests(&Selection::select(&self.workspace, &args.names)?);
         let fingerprints = suite.fingerprints(&tests);
         let (mut unchanged, mut touched, mut new) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (test, fingerprint) in tests.into_iter().zip(fingerprints) {
