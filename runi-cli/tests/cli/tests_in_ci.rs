@@ -48,7 +48,7 @@ fn formats_escape_what_the_workspace_contains() {
     assert!(junit.stdout.matches("</failure>").count() == 1 && !junit.stdout.contains('\u{1}'));
     let github = space.runi(&["test", "--format", "github"]).exits(1).stdout;
     assert!(github.starts_with("::error file=features/copy.dsl,line=10,title=") && github.lines().count() == 1, "{github}");
-    space.runi(&["test", "--format", "markdown"]).exits(1).stdout_has(&["❌ 1 passed, 1 failed", "❌ **example**"]);
+    space.runi(&["test", "--format", "markdown"]).exits(1).stdout_has(&["❌ 1 passed, 1 failed", "| ````</failure>"]);
 
     space.replace("features/steps.dsl", "* 2", "* two");
     space.runi(&["test", "--format", "junit"]).exits(1).stdout_has(&[r#"errors="1""#, r#"file="features/steps.dsl" line="4""#]);
