@@ -200,7 +200,9 @@ fn a_mask_that_no_test_sees_survives_and_type_errors_are_not_caught() {
 
     let feature = SIZES.replace("case when amount >= 100 then 'large' else 'small' end", "cast(amount as date) - cast(id as date)");
     let space = self::space(&feature.replace("| small |", "| 4     |").replace("| large |", "| 498   |"));
-    assert_eq!(report(&space, &[], 1)["counts"]["invalid"], 1);
+    let report = report(&space, &[], 1);
+    assert_eq!(report["counts"]["invalid"], 1);
+    assert_eq!(report["invalid"][0]["replacement"], "+");
 }
 
 #[test]
@@ -237,4 +239,64 @@ Scenario: Lines
     assert_eq!(survivors(&report(&space, &[], 1), ".dsl"), [""; 0]);
     space.write("contracts/line.contract", line);
     assert_eq!(survivors(&report(&space, &[], 1), ".dsl"), ["10 join-type left join -> inner join"]);
+}
+
+/// The survivors of steps that only a golden of the empty quarantine tests. These are all valid mutants without a proof of equivalence.
+fn unproved(steps: &[&str]) -> Vec<String> {
+    let scenario = |(at, step): (usize, &&str)| {
+        format!(
+            r#"
+Scenario: S{at}
+  @source(type=csv, path="sales.csv", contract=Sale) as sales
+  @step(name=First) {step}
+  @sink(type=csv, path="out/{at}.csv")
+  @sink(type=json, path="out/{at}.jsonl", on=invalid)
+  @golden(input="sales.csv", output="none.jsonl", sink=invalid)
+"#
+        )
+        .replace(" @do", "\n    @do")
+        .replace(" @when", "\n    @when")
+        .replace("; ", "\n  ")
+    };
+    // The contract has no changed line, so its mutants do not run.
+    let space = space("Feature: Proofs\n").committed();
+    space.write("features/a.dsl", format!("Feature: Proofs\n{}", steps.iter().enumerate().map(scenario).collect::<String>()));
+    space.write("none.jsonl", "");
+    let found = survivors(&report(&space, &["--changed-since", "HEAD"], 1), ".dsl");
+    found.iter().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
+}
+
+#[test]
+fn no_proof_hides_a_change_with_an_effect() {
+    let cases = [
+        ("@do select amount % 7 as k from input group by amount%7", "literal 7 -> 8"),
+        (
+            "@do amount = -amount; @step(name=B) @do select * from input a left anti join sales b using (id); @step(name=C) @do keep where amount > 0",
+            "drop-action @do keep where amount > 0 ->",
+        ),
+        ("@do drop note; @step(name=B) @when id > 3 @do note = 'x'", "drop-action @do drop note ->"),
+        ("@do select -amount as amount from input order by abs(amount)", "function abs(amount) -> amount"),
+        ("@do select id, 'a' as x, 'b' as y from input union by name select id, 'b' as y, 'a' as x from input", "union union -> union all"),
+        ("@do select id from input where id in (select distinct amount from sales limit 2)", "distinct distinct ->"),
+        ("@do x = 1e3", "literal 1e3 -> 2e3"),
+        ("@do x = coalesce(amount, 0.5)", "coalesce coalesce(amount, 0.5) -> amount"),
+    ];
+    let found = unproved(&cases.map(|(step, _)| step));
+    for (_, survivor) in cases {
+        assert!(found.iter().any(|found| found == survivor), "{survivor}: {found:#?}");
+    }
+}
+
+#[test]
+fn aliases_branches_and_filters_after_joins_make_changes_equivalent() {
+    let found = unproved(&[
+        "@do select s.id as id from input s; @step(name=B) @do select distinct id from input",
+        "@do x = case when id < 10 then id when id >= 10 and note is null then amount end",
+        "@do select a.id from sales a left join sales b on a.id = b.id where b.note is not null",
+        "@do x = nullif(amount, 0)",
+    ]);
+    assert!(found.iter().any(|found| found == "drop-condition and note is null ->"), "{found:#?}");
+    for hidden in ["distinct", "drop-condition id >= 10", "join-type", "function"] {
+        assert!(!found.iter().any(|found| found.starts_with(hidden)), "{hidden}: {found:#?}");
+    }
 }

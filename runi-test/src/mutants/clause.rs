@@ -39,20 +39,37 @@ impl Role {
     }
 
     fn proves(&self, typer: Typer<'_>, tokens: &Tokens<'_>, at: usize, claim: &Claim) -> bool {
+        let holds_in = |facts: &Facts, alias: &str, in_filter: bool| {
+            // Other claims can be about the argument of a window function, which sees the rows of all branches.
+            let earlier = if matches!(claim, Claim::Agree(..) | Claim::Implied { .. }) { earlier_branches(tokens, at) } else { Vec::new() };
+            let known = earlier.into_iter().fold(facts.clone(), |known, condition| {
+                let sql = format!("not ({})", without_qualifier(condition, alias));
+                if known.typed(typer, &sql).is_some_and(|typed| !typed.volatile) { known.promising(typer, &sql) } else { known }
+            });
+            holds(typer, claim, &known, alias, in_filter)
+        };
         let views = match self {
-            Self::Filter(facts) => return holds(typer, claim, facts, "", tokens.parent(at).is_none()),
-            Self::Promise(facts) | Self::Value(facts) => return holds(typer, claim, facts, "", false),
+            Self::Filter(facts) => return holds_in(facts, "", tokens.parent(at).is_none()),
+            Self::Promise(facts) | Self::Value(facts) => return holds_in(facts, "", false),
             Self::Query(views) => views,
         };
-        let Some(select) = Select::around(tokens, views, at) else { return false };
+        let Some(select) = Select::around(tokens, views, at).filter(|select| !select.sees_output(at)) else { return false };
         match claim {
             Claim::Key(expressions) => select.has_key(expressions),
-            Claim::Partners => select.has_partners(at).is_some(),
+            Claim::Partners => select.has_partners(at).is_some() || select.needs_partners(typer, at),
             Claim::UniqueRows => select.has_unique_rows(),
             Claim::DisjointParts => Select::parts(tokens, views, at).is_some_and(|parts| Select::are_disjoint(&parts)),
-            _ => select.views().into_iter().any(|(alias, facts)| holds(typer, claim, facts, alias, false)),
+            _ => select.views().into_iter().any(|(alias, facts)| holds_in(facts, alias, false)),
         }
     }
+}
+
+/// The conditions of the branches before a token that is directly in a `case`. None of them is true where the token matters.
+fn earlier_branches<'t>(tokens: &Tokens<'t>, at: usize) -> Vec<&'t str> {
+    let case = tokens.parent(at).filter(|case| tokens.key(*case) == "case" && tokens.key(case + 1) == "when");
+    let parts = case.and_then(|case| tokens.inside(case)).map(|inside| tokens.split(&inside, &["when", "else"])).unwrap_or_default();
+    let earlier = parts.iter().filter(|part| tokens.before(part.start) == "when" && part.end < at);
+    earlier.map(|part| tokens.text(&(part.start..tokens.end(part.start, |at| tokens.key(at) == "then")))).collect()
 }
 
 /// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its place.
@@ -72,12 +89,16 @@ fn holds(typer: Typer<'_>, claim: &Claim, facts: &Facts, alias: &str, in_filter:
         Claim::Always(sql) => facts.always(typer, &local(sql)),
         Claim::NeverFalse(sql) => facts.never_false(typer, &local(sql)),
         Claim::NotNull(sql) => facts.never_null(typer, &local(sql)),
+        Claim::Returns { call, value, inner } => {
+            let is_integer = |sql: &str| facts.typed(typer, &local(sql)).is_some_and(|typed| typed.ty.is_integer());
+            (!is_integer(value) || is_integer(call)) && holds(typer, inner, facts, alias, false)
+        }
         Claim::Key(_) | Claim::UniqueRows | Claim::DisjointParts | Claim::Partners => false,
     }
 }
 
 /// Removes `alias.` before columns.
-fn without_qualifier(sql: &str, alias: &str) -> String {
+pub(super) fn without_qualifier(sql: &str, alias: &str) -> String {
     let (tokens, mut text) = (Tokens::new(sql), sql.to_owned());
     for at in (0..tokens.len()).rev().filter(|at| tokens.name(*at) == Some(alias) && tokens.key(at + 1) == "." && tokens.before(*at) != ".")
     {

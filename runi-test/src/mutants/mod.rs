@@ -3,6 +3,7 @@
 //! ```text
 //! sites, contracts   the parts of a pipeline that can change, and their places in the files
 //! tokens, operators  the changes of an SQL text
+//! literals, groups   the values that replace literals; the copies of a grouped expression
 //! facts, select      what is known about the rows at each point
 //! clause             proves that a change has no effect
 //! edit               applies a change, and checks the types
@@ -12,6 +13,8 @@ mod clause;
 mod contracts;
 mod edit;
 mod facts;
+mod groups;
+mod literals;
 mod operators;
 mod report;
 mod select;
@@ -153,15 +156,19 @@ impl<'a> Mutants<'a> {
         });
         let mut report = Report { untested, ..Report::default() };
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
+            let shown = |tests: Vec<String>| Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), tests);
             match verdict? {
                 Verdict::Caught => report.counts.caught += 1,
                 Verdict::Untested => report.counts.untested += 1,
                 Verdict::Equivalent => report.counts.equivalent += 1,
-                Verdict::Invalid => report.counts.invalid += 1,
+                Verdict::Invalid => {
+                    report.counts.invalid += 1;
+                    report.invalid.push(shown(Vec::new()));
+                }
                 Verdict::Survived(passed) => {
                     report.counts.survived += 1;
                     let names = passed.iter().filter_map(|at| Some(tests.get(at)?.name.clone())).collect();
-                    report.survivors.push(Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), names));
+                    report.survivors.push(shown(names));
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! The changes of an SQL text. An operator may propose a text that is not valid, because each mutant is type-checked.
 
+use super::groups;
+use super::literals::{next_number, other_day};
 use super::tokens::{BETWEEN_AND, Kind, Span, Tokens};
 use std::ops::Range;
 
@@ -11,11 +13,18 @@ pub(super) struct Patch {
     pub(super) bytes: Range<usize>,
     pub(super) replacement: String,
     pub(super) harmless_if: Option<Claim>,
+    /// The copies of a grouped expression, which change with it.
+    pub(super) copies: Vec<(Range<usize>, String)>,
 }
 
 impl Patch {
     pub(super) fn apply(&self, sql: &str) -> String {
-        [sql.get(..self.bytes.start).unwrap_or_default(), &self.replacement, sql.get(self.bytes.end..).unwrap_or_default()].concat()
+        let mut edits = self.copies.clone();
+        edits.push((self.bytes.clone(), self.replacement.clone()));
+        edits.sort_by_key(|(bytes, _)| bytes.start);
+        edits.iter().rev().fold(sql.to_owned(), |sql, (bytes, text)| {
+            [sql.get(..bytes.start).unwrap_or_default(), text.as_str(), sql.get(bytes.end..).unwrap_or_default()].concat()
+        })
     }
 }
 
@@ -32,13 +41,19 @@ pub(super) enum Claim {
     Always(String),
     NeverFalse(String),
     NotNull(String),
+    /// A call returns its first argument if the inner claim holds. It must not turn an integer into a fraction.
+    Returns {
+        call: String,
+        value: String,
+        inner: Box<Claim>,
+    },
     /// These expressions include a key.
     Key(Vec<Span>),
     /// The `select` has no duplicates without its `distinct`.
     UniqueRows,
     /// The parts of a `union` have no duplicates and no common rows.
     DisjointParts,
-    /// The join finds a partner for each row on its left.
+    /// The join finds a partner for each row on its left, or `where` removes the rows without one.
     Partners,
 }
 
@@ -81,6 +96,7 @@ pub(super) fn patches(tokens: &Tokens<'_>) -> Vec<Patch> {
         place.order();
         place.column();
     }
+    groups::link(tokens, &mut patches);
     patches
 }
 
@@ -100,6 +116,7 @@ impl Place<'_, '_> {
                 bytes: self.tokens.bytes(span),
                 replacement: replacement.into(),
                 harmless_if,
+                copies: Vec::new(),
             });
         }
     }
@@ -155,7 +172,7 @@ impl Place<'_, '_> {
         let (word, next) = (tokens.token(at), tokens.key(at + 1));
         let operator = if next == "null" { "is-null" } else { "negation" };
         match tokens.key(at) {
-            "not" => self.replace(operator, &(at..at + 2), tokens.token(at + 1), None),
+            "not" => self.swap(operator, "", None),
             "is" if next != "not" => self.swap(operator, format!("{word} not"), None),
             "in" | "like" | "ilike" | "between" | "exists" if !matches!(tokens.before(at), "not" | "rows" | "range" | "groups") => {
                 self.swap("negation", format!("not {word}"), None);
@@ -187,16 +204,15 @@ impl Place<'_, '_> {
             let condition = tokens.text(part).to_owned();
             let claim = if key == "and" {
                 let others: Vec<&str> = parts.iter().filter(|other| *other != part).map(|other| tokens.text(other)).collect();
-                let is_filter = matches!(tokens.before(chain.start), "where" | "having" | "qualify" | "on" | "when");
+                let is_branch =
+                    tokens.before(chain.start) == "when" && tokens.parent(at).is_some_and(|case| tokens.key(case + 1) == "when");
+                let is_filter = is_branch || matches!(tokens.before(chain.start), "where" | "having" | "qualify" | "on");
                 Claim::Implied { condition, others: others.join(" and "), is_filter }
             } else {
                 Claim::Always(format!("not ({condition})"))
             };
-            if number + 1 < parts.len() {
-                self.replace("drop-condition", &(part.start..part.end + 2), tokens.token(part.end + 1), Some(claim));
-            } else if let Some(last) = part.start.checked_sub(2) {
-                self.replace("drop-condition", &(last..part.end), tokens.token(last), Some(claim));
-            }
+            let removed = if number + 1 < parts.len() { part.start..part.end + 1 } else { part.start.saturating_sub(1)..part.end };
+            self.replace("drop-condition", &removed, "", Some(claim));
         }
     }
 
@@ -263,18 +279,26 @@ impl Place<'_, '_> {
         let value = tokens.text(first);
         let is_call = tokens.inside(first.start + 1).is_some_and(|inner| inner.end + 1 == first.end && tokens.name(first.start).is_some());
         let operand = if tokens.column(first).is_some() || is_call { value.to_owned() } else { format!("({value})") };
+        let returns =
+            |inner: Claim| Claim::Returns { call: tokens.text(&whole).to_owned(), value: value.to_owned(), inner: Box::new(inner) };
         match name {
             "count" if tokens.key(first.start) != "distinct" && value != "*" => {
                 self.replace("aggregate", first, "*", Some(Claim::NotNull(value.to_owned())));
             }
             "coalesce" | "ifnull" | "nvl" => {
-                self.replace("coalesce", &whole, operand, Some(Claim::NotNull(value.to_owned())));
+                self.replace("coalesce", &whole, operand, Some(returns(Claim::NotNull(value.to_owned()))));
                 if let Some(second) = arguments.get(1) {
                     self.replace("coalesce", &(first.start..second.end), format!("{}, {value}", tokens.text(second)), None);
                 }
             }
             "abs" => self.replace("function", &whole, operand, Some(Claim::NeverFalse(format!("({value}) >= 0")))),
-            "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" | "nullif" => self.replace("function", &whole, operand, None),
+            "nullif" => {
+                // A range proves `<` or `>`, and not `<>`.
+                let differs = |other: &str| format!("({value}) <> ({other}) or ({value}) > ({other}) or ({value}) < ({other})");
+                let claim = arguments.get(1).map(|other| returns(Claim::NeverFalse(differs(tokens.text(other)))));
+                self.replace("function", &whole, operand, claim);
+            }
+            "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" => self.replace("function", &whole, operand, None),
             _ => {}
         }
     }
@@ -287,7 +311,7 @@ impl Place<'_, '_> {
         for branch in branches.iter().filter(|_| branches.len() > 1) {
             let condition = tokens.text(&(branch.start..tokens.end(branch.start, |at| tokens.key(at) == "then")));
             let claim = (tokens.key(inside.start) == "when").then(|| Claim::NeverFalse(format!("not ({condition})")));
-            self.replace("case", &(branch.start - 1..branch.end + 1), tokens.token(branch.end), claim);
+            self.replace("case", &(branch.start - 1..branch.end), "", claim);
         }
         if let Some(otherwise) = parts.last().filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null") {
             self.replace("case", otherwise, "null", None);
@@ -318,9 +342,10 @@ impl Place<'_, '_> {
                     "select" => Claim::UniqueRows,
                     _ => Claim::Key(tokens.split(&(at + 1..tokens.end(at, |_| false)), &[","])),
                 };
-                // These do not see duplicates.
-                if !matches!(function, "min" | "max" | "in" | "exists") {
-                    self.replace("distinct", &two, tokens.token(at + 1), Some(claim));
+                let counts_rows = |at: usize| matches!(tokens.key(at), "limit" | "offset" | "fetch" | "except" | "intersect");
+                // These do not see duplicates, unless the subquery counts its rows.
+                if !matches!(function, "min" | "max" | "in" | "exists") || counts_rows(tokens.end(at, counts_rows)) {
+                    self.swap("distinct", "", Some(claim));
                 }
             }
             "limit" if tokens.kind(at + 1) != Some(Kind::Symbol) => self.replace("limit", &two, "", None),
@@ -374,20 +399,4 @@ impl Place<'_, '_> {
             self.replace("column", &(at + 2..at + 3), tokens.token(other), None);
         }
     }
-}
-
-/// Adds one to the last digit: `100` becomes `101`, and `0.19` becomes `0.20`.
-fn next_number(text: &str) -> Option<String> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let next = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_add(1)?;
-    let digits = format!("{next:0width$}", width = fraction.len() + 1);
-    let (whole, fraction) = digits.split_at_checked(digits.len() - fraction.len())?;
-    Some(if text.contains('.') { format!("{whole}.{fraction}") } else { digits })
-}
-
-/// For a text that begins with a date: the same with the next day, or with the day before at the end of a month.
-fn other_day(text: &str) -> Option<String> {
-    let (month, day, time) = (text.get(..8)?, text.get(8..10)?.parse::<u8>().ok()?, text.get(10..)?);
-    let is_date = month.bytes().enumerate().all(|(at, byte)| if matches!(at, 4 | 7) { byte == b'-' } else { byte.is_ascii_digit() });
-    is_date.then(|| format!("{month}{:02}{time}", if day < 28 { day + 1 } else { day - 1 }))
 }

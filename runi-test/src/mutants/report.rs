@@ -12,6 +12,8 @@ pub struct Report {
     /// In the order of their files and places.
     pub survivors: Vec<Survivor>,
     pub untested: Vec<Untested>,
+    /// The mutants with type errors. No test has judged them.
+    pub invalid: Vec<Survivor>,
 }
 
 /// The number of mutants with each result.

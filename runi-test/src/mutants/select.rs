@@ -1,6 +1,7 @@
 //! The parts of one `select`, as far as they carry facts from its views to its expressions and to its result.
 
-use super::facts::Facts;
+use super::clause::without_qualifier;
+use super::facts::{Facts, Typer};
 use super::tokens::{Kind, Span, Tokens};
 use runi_model::schema::Schema;
 use runi_model::sql::same_tokens;
@@ -21,6 +22,8 @@ pub(super) struct Select<'s, 't> {
     /// The expressions of the output columns, without `as name`.
     items: Vec<Span>,
     from: Span,
+    /// The condition of `where`.
+    filter: Span,
     groups: Vec<Span>,
 }
 
@@ -47,7 +50,7 @@ impl<'s, 't> Select<'s, 't> {
         let is_plain =
             tokens.key(start) != "on" && groups.iter().all(|group| !matches!(tokens.key(group.start), "rollup" | "cube" | "grouping"));
         let items = tokens.split(&items, &[","]).iter().filter_map(|item| tokens.split(item, &["as"]).into_iter().next()).collect();
-        is_plain.then_some(Self { tokens, views, is_distinct, items, from, groups })
+        is_plain.then_some(Self { tokens, views, is_distinct, items, filter: (from.end + 1).min(filter)..filter, from, groups })
     }
 
     /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.
@@ -55,7 +58,9 @@ impl<'s, 't> Select<'s, 't> {
         let level = tokens.start(at, |_| false)..tokens.end(at, |_| false);
         let part = |part: &Span| {
             let select = tokens.end(part.start, |at| tokens.key(at) == "select");
-            Self::around(tokens, views, select + 1).filter(|_| select < part.end)
+            // `union by name` does not match columns by their positions.
+            let is_by_name = (part.start..select).any(|at| tokens.key(at) == "by" && tokens.parent(at) == tokens.parent(select));
+            Self::around(tokens, views, select + 1).filter(|_| select < part.end && !is_by_name)
         };
         tokens.split(&level, SET_OPERATIONS).iter().map(part).collect()
     }
@@ -64,13 +69,16 @@ impl<'s, 't> Select<'s, 't> {
         self.tokens.split(&self.from, &[",", "join"])
     }
 
-    /// The views whose rows it reads as they are, with their aliases. Outer joins add nulls to the others.
+    /// The views whose rows it reads as they are, with their aliases. Outer joins add nulls to the others, and semi and anti
+    /// joins hide their columns.
     pub(super) fn views(&self) -> Vec<(&'t str, &'s Facts)> {
         let tokens = self.tokens;
         if self.from.clone().any(|at| matches!(tokens.key(at), "right" | "full")) {
             return Vec::new();
         }
-        let is_outer = |table: &Span| tokens.before(table.start) == "join" && matches!(tokens.before(table.start - 1), "left" | "outer");
+        let is_outer = |table: &Span| {
+            tokens.before(table.start) == "join" && matches!(tokens.before(table.start - 1), "left" | "outer" | "semi" | "anti")
+        };
         self.tables().iter().filter(|table| !is_outer(table)).filter_map(|table| self.view(table)).collect()
     }
 
@@ -113,6 +121,36 @@ impl<'s, 't> Select<'s, 't> {
                 && references.any(|reference| Some(&reference.contract) == target.source_of.as_ref())
         };
         self.views().iter().any(refers).then_some(())
+    }
+
+    /// Whether `where` removes each row in which the right side of a `join` has only nulls.
+    pub(super) fn needs_partners(&self, typer: Typer<'_>, join: usize) -> bool {
+        let tokens = self.tokens;
+        let table = self.tables().into_iter().find(|table| table.start == join + 1);
+        let Some((alias, view)) = table.and_then(|table| self.view(&table)) else { return false };
+        // With these, a name without a qualifier can mean a column of the other side.
+        let shares_names = self.from.clone().any(|at| matches!(tokens.key(at), "using" | "natural" | "semi" | "anti" | "right" | "full"));
+        let rejects = |part: &Span| {
+            let typed = Facts::of_types(&view.schema).typed(typer, &without_qualifier(tokens.text(part), alias));
+            typed.is_some_and(|typed| !typed.proves_not_null.is_empty())
+        };
+        let alternatives = tokens.split(&self.filter, &["or"]);
+        !shares_names && !alternatives.is_empty() && alternatives.iter().all(|all| tokens.split(all, &["and"]).iter().any(rejects))
+    }
+
+    /// Whether a name at this token can mean an output column, which has other values than the view's column of that name.
+    pub(super) fn sees_output(&self, at: usize) -> bool {
+        let tokens = self.tokens;
+        let follows = |words: &[&str]| {
+            let word = tokens.end(self.from.end, |next| words.contains(&tokens.key(next)));
+            word <= at
+        };
+        let hides = |item: &Span| {
+            let name = tokens.name(if tokens.key(item.end) == "as" { item.end + 1 } else { item.end.saturating_sub(1) });
+            let is_new = |name: &str| tokens.column(item).is_none_or(|(_, column)| column != name);
+            name.is_some_and(|name| is_new(name) && self.views.iter().any(|(_, view)| view.schema.get(name).is_some()))
+        };
+        follows(&["order"]) || (follows(&["having", "qualify"]) && self.items.iter().any(hides))
     }
 
     /// The view, if it reads nothing else.
@@ -171,7 +209,10 @@ impl<'s, 't> Select<'s, 't> {
         let mut result = Facts::new(schema.clone());
         let passes = |alias: &str, name: &str| {
             self.items.iter().any(|item| match tokens.column(item) {
-                Some((view, column)) => column == name && view.is_none_or(|view| view == alias) && tokens.key(item.end) != "as",
+                Some((view, column)) => {
+                    let keeps_name = tokens.key(item.end) != "as" || tokens.name(item.end + 1) == Some(name);
+                    column == name && view.is_none_or(|view| view == alias) && keeps_name
+                }
                 None => self.is_star(item) && tokens.name(item.start).is_none_or(|view| view == alias),
             })
         };

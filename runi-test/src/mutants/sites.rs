@@ -243,8 +243,10 @@ impl<'a> Finder<'a> {
                         written.chain(queries.map(|node| node.schema.names().map(str::to_owned).collect())).collect()
                     };
                     let mutant = mutate(self.engine, self.pipeline, std::slice::from_ref(&skip));
-                    let is_idle =
-                        !matches!(action, RowAction::Rename(_)) && mutant.is_some_and(|new| columns(&new) == columns(self.pipeline));
+                    let stays = |name: &str| within.get(at + 1).is_some_and(|next| next.schema.get(name).is_some());
+                    let is_idle = !matches!(action, RowAction::Rename(_))
+                        && facts.schema.names().all(|name| stays(name) || !is_seen_after(self.pipeline, node, at, name))
+                        && mutant.is_some_and(|new| columns(&new) == columns(self.pipeline));
                     self.whole("drop-action", whole, "", skip, is_idle);
                 }
             }
@@ -292,6 +294,28 @@ impl<'a> Finder<'a> {
             }
         }
     }
+}
+
+/// Whether something after an action could see a column that the action removes. A step with a guard keeps its old values, for example.
+fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) -> bool {
+    let makes = |action: &RowAction| match action {
+        RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == column),
+        RowAction::Rename(pairs) => pairs.iter().any(|(_, new)| new == column),
+        _ => false,
+    };
+    let in_steps = pipeline.nodes.iter().enumerate().skip(node).any(|(at, later)| match &later.kind {
+        NodeKind::Source(_) => false,
+        NodeKind::Rows(rows) => rows.actions.iter().skip(if at == node { action + 1 } else { 0 }).any(makes),
+        NodeKind::Query(query) => {
+            let tokens = Tokens::new(&query.sql);
+            (0..tokens.len()).any(|at| {
+                let is_star = tokens.key(at) == "*" && tokens.before(at) != "(" && !tokens.follows_operand(at);
+                is_star || tokens.key(at) == "natural" || tokens.name(at).is_some_and(|name| name.eq_ignore_ascii_case(column))
+            })
+        }
+    });
+    let contracts = pipeline.nodes.iter().skip(node).map(|later| &later.contract).chain(pipeline.sinks.iter().map(|sink| &sink.contract));
+    in_steps || contracts.flatten().any(|binding| binding.contract.field(column).is_some())
 }
 
 /// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.

@@ -1,0 +1,20 @@
+//! The values that replace numbers and dates.
+
+/// Adds one to the last digit: `100` becomes `101`, `0.19` becomes `0.20`, and `1e3` becomes `2e3`.
+pub(super) fn next_number(text: &str) -> Option<String> {
+    if let Some((digits, exponent)) = text.split_once(['e', 'E']) {
+        return Some(format!("{}e{exponent}", next_number(digits)?));
+    }
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let next = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_add(1)?;
+    let digits = format!("{next:0width$}", width = fraction.len() + 1);
+    let (whole, fraction) = digits.split_at_checked(digits.len() - fraction.len())?;
+    Some(if text.contains('.') { format!("{whole}.{fraction}") } else { digits })
+}
+
+/// For a text that begins with a date: the same with the next day, or with the day before at the end of a month.
+pub(super) fn other_day(text: &str) -> Option<String> {
+    let (month, day, time) = (text.get(..8)?, text.get(8..10)?.parse::<u8>().ok()?, text.get(10..)?);
+    let is_date = month.bytes().enumerate().all(|(at, byte)| if matches!(at, 4 | 7) { byte == b'-' } else { byte.is_ascii_digit() });
+    is_date.then(|| format!("{month}{:02}{time}", if day < 28 { day + 1 } else { day - 1 }))
+}
