@@ -113,8 +113,9 @@ fn digest(tree: &dyn FileTree, start: String) -> Option<String> {
     let mut open = vec![start];
     for _ in 0..MAX_ENTRIES {
         let Some(path) = open.pop() else { return Some(hasher.finalize().to_string()) };
-        let stat = tree.stat(&path);
-        let content = if path.is_empty() || stat.is_some_and(|stat| stat.is_dir) {
+        // A missing file, a dangling link and a link in a commit all look the same, so nothing can be said about them.
+        let stat = if path.is_empty() { None } else { Some(tree.stat(&path)?) };
+        let content = if stat.is_none_or(|stat| stat.is_dir) {
             let names = tree.names(&path).into_iter().filter(|name| name != ".git" && name != runi_state::DIRECTORY);
             open.extend(names.map(|name| if path.is_empty() { name } else { format!("{path}/{name}") }));
             String::new()

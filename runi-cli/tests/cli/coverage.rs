@@ -177,9 +177,36 @@ fn branches_in_a_select_are_counted_where_they_are_evaluated() {
 }
 
 #[test]
+fn branches_that_no_row_takes_are_not_covered() {
+    let more = "as amount,
+               sum(case when a.size = 2 then 1 end) filter (where a.size < 2) as filtered,
+               case when count(*) > 100 then sum(case when a.size > 0 then 1 end) end as summed,
+               case when a.side = '##[error]' then (select max(case when id > 0 then 1 end) from trades) end as nested";
+    let space = space(&SELECT.replace("as amount", more));
+    let done = space.runi(&["test", "--coverage", "--format", "github", "--fail-under", "guard=100"]).exits(0);
+    done.stderr_has(&["'## [error]'", "no item of the kind `guard` is measured"]);
+    assert!(items(&space, "items", "features/trades.dsl").contains(&"11 case when a.size = 2 = 0".to_owned()));
+    assert_eq!(items(&space, "unmeasured", "features/trades.dsl")[..2], ["12 case when a.size > 0 = 0", "13 case when id > 0 = 0"]);
+
+    // Without a test, it is known that no row takes them.
+    space.write("features/trades.dsl", SELECT.split("  Examples").next().unwrap());
+    let done = space.runi(&["test", "--coverage", "--fail-under", "case=100"]).exits(1);
+    done.stdout_has(&["no row takes the branch `when a.side = b.side`"]);
+}
+
+#[test]
 fn real_sensitive_rows_are_not_counted() {
     let space = Space::orders();
-    space.replace("features/orders.dsl", "input=\"golden/orders.csv\"", "input=\"data/orders.csv\"");
-    space.runi(&["test", "--update", "--yes", "--coverage"]).exits(0).stdout_has(&["uncounted clean-orders → golden/sizes.jsonl"]);
-    assert!(items(&space, "items", "features/orders.dsl").iter().any(|item| item.ends_with("step AddSize = 2")));
+    let feature = space.text("features/orders.dsl");
+    space.write("data/sample.csv", space.text("golden/orders.csv"));
+    for (source, input, is_real) in [
+        ("data/orders.csv", "./data/orders.csv", true),
+        ("data/o*.csv", "data/orders.csv", true),
+        ("data/o*.csv", "data/sample.csv", false),
+    ] {
+        space.write("features/orders.dsl", feature.replace("data/orders.csv", source).replace("golden/orders.csv", input));
+        let done = space.runi(&["test", "--update", "--yes", "--coverage"]).exits(0);
+        assert_eq!(done.stdout.contains("uncounted clean-orders → golden/sizes.jsonl"), is_real, "{source} {input}");
+        assert_eq!(items(&space, "items", "features/orders.dsl").iter().any(|item| item.ends_with("step AddSize = 2")), is_real);
+    }
 }

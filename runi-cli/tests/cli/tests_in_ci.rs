@@ -85,7 +85,18 @@ fn only_tests_that_a_change_touches_are_selected() {
     base.write("data/more.csv", "id,name\n");
     base.commit("more");
     assert_eq!(names(&base, &["--changed-since", "HEAD~1"]), [GOLDEN]);
-    base.runi(&["test", "--changed-since", "nowhere"]).exits(2);
+    base.runi(&["test", "--changed-since", "nowhere", "--format", "junit"]).exits(2).stdout_has(&[r#"errors="1""#, "nowhere"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_test_whose_link_dangles_is_selected() {
+    let space = space();
+    space.write("real/more.csv", "id,name\n");
+    std::os::unix::fs::symlink("../real/more.csv", space.path("data/more.csv")).unwrap();
+    let space = space.committed();
+    std::fs::remove_file(space.path("real/more.csv")).unwrap();
+    assert_eq!(names(&space, &["--changed-since", "main"]), [GOLDEN]);
 }
 
 #[test]

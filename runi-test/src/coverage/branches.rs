@@ -15,7 +15,7 @@ const CLAUSES: [&str; 9] = ["from", "where", "group", "having", "window", "quali
 pub(super) struct Case {
     /// The offset and the text of each `when …`, and of `else`.
     pub(super) branches: Vec<(usize, String)>,
-    /// An expression for the index of the branch. It is null if an outer `case` does not evaluate this one.
+    /// An expression for the index of the branch. It is null if an outer `case` or the `filter` of an aggregate leaves the row out.
     pub(super) taken: String,
     /// In a `select`: queries that return [`BRANCH`]. Which of them are valid depends on what is aggregated, and the first valid one is right.
     pub(super) queries: Vec<String>,
@@ -121,28 +121,46 @@ impl<'t> Text<'t> {
         };
         let branches: Vec<(usize, String)> = parts.chunks(2).filter_map(branch).collect();
         let whens = parts.iter().filter(|at| self.word(**at) == "when").count();
-        let own = format!("{} else {whens} end", self.conditions(case, *parts.last()?, |index, _| index.to_string()));
+        let mut taken = format!("{} else {whens} end", self.conditions(case, *parts.last()?, |index, _| index.to_string()));
 
-        let (mut taken, mut at) = (own.clone(), case);
+        let mut at = case;
         while let Some(outer) = self.parent(at).filter(|outer| !self.is_query(Some(*outer))) {
-            let before = self.parts(outer).into_iter().rfind(|part| *part < at).filter(|_| self.word(outer) == "case");
-            // The operand and the first condition are always evaluated.
-            if let Some(before) = before.filter(|before| self.parts(outer).first() != Some(before)) {
+            if let Some(before) = self.conditional_part(at) {
                 let conditions = self.conditions(outer, at, |_, then| if then == before { taken.clone() } else { "null".to_owned() });
                 taken = if self.word(before) == "then" { format!("{conditions} end") } else { format!("{conditions} else {taken} end") };
+            } else if let Some(filter) = self.filter(outer) {
+                taken = format!("case when ({filter}) then {taken} end");
             }
             at = outer;
         }
-        let queries = self.queries(at, &taken, &own).unwrap_or_default();
+        // The copy of a subquery does not know whether the branch around it is taken.
+        let is_conditional = std::iter::successors(Some(at), |at| self.parent(*at)).any(|at| self.conditional_part(at).is_some());
+        let queries = if is_conditional { Vec::new() } else { self.queries(at, &taken).unwrap_or_default() };
         Some(Case { branches, taken, queries })
+    }
+
+    /// The `when`, `then` or `else` before a token that is directly in a `case`. The operand and the first condition have none, because they
+    /// are always evaluated.
+    fn conditional_part(&self, at: usize) -> Option<usize> {
+        let case = self.parent(at).filter(|outer| self.word(*outer) == "case")?;
+        self.parts(case).into_iter().skip(1).rfind(|part| *part < at)
+    }
+
+    /// The condition of a `filter (where …)` after the arguments that begin at `open`.
+    fn filter(&self, open: usize) -> Option<String> {
+        let close = self.children(Some(open)).last()?;
+        if [0, 1, 2, 3].map(|ahead| self.word(close + ahead)) != [")", "filter", "(", "where"] {
+            return None;
+        }
+        Some(self.between(close + 4, self.children(Some(close + 2)).last()?))
     }
 
     fn is_query(&self, parent: Option<usize>) -> bool {
         self.children(parent).any(|at| self.word(at) == "select")
     }
 
-    /// Queries for the rows that reach the token `at`, which is directly in a query. `own` is `taken` without outer cases.
-    fn queries(&self, at: usize, taken: &str, own: &str) -> Option<Vec<String>> {
+    /// Queries for the rows that reach the token `at`, which is directly in a query.
+    fn queries(&self, at: usize, taken: &str) -> Option<Vec<String>> {
         let tokens: Vec<usize> = self.children(self.parent(at)).collect();
         let select = *tokens.iter().rfind(|token| **token < at && self.word(**token) == "select")?;
         let ends = |token: &usize| match self.word(*token) {
@@ -169,18 +187,18 @@ impl<'t> Text<'t> {
             format!("select {branch} from ({}, {taken} as {branch} {}) as probe", self.between(select, from), self.between(from, until))
         };
         // An expression is in `where` too, so that the query is invalid if it has an aggregate.
-        let for_rows = |taken: &str, is_filtered: bool| {
+        let for_rows = |is_filtered: bool| {
             let filtered = if is_filtered && filter < group { format!("({}) and", self.between(filter + 1, group)) } else { String::new() };
             format!("select {taken} as {branch} {} where {filtered} ({taken}) is not null", self.between(from, filter))
         };
         let queries = match clauses.iter().rfind(|clause| **clause < at).map(|clause| self.word(*clause)) {
-            None | Some("order") => vec![as_column(clause("order")), for_rows(taken, true), for_rows(own, true)],
+            None | Some("order") => vec![as_column(clause("order")), for_rows(true)],
             Some("having" | "qualify") => {
                 let until = clauses.iter().copied().rfind(|clause| *clause < at)?;
-                vec![as_column(until), for_rows(taken, true), for_rows(own, true)]
+                vec![as_column(until), for_rows(true)]
             }
-            Some("where") => vec![for_rows(taken, false)],
-            Some("group") => vec![for_rows(taken, true)],
+            Some("where") => vec![for_rows(false)],
+            Some("group") => vec![for_rows(true)],
             // The condition of a join is evaluated for pairs of rows that no query returns.
             Some(_) => Vec::new(),
         };

@@ -7,16 +7,16 @@ mod branches;
 mod contracts;
 mod html;
 mod plan;
+mod real_rows;
 mod render;
 
 use crate::capture::capture;
 use crate::case::Case;
 use crate::parallel;
 use crate::suite::{Definition, Selection, Suite, Test};
-use plan::{Counter, Plan};
+use plan::Plan;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::ir::NodeKind;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -138,6 +138,13 @@ impl Coverage {
 
         let jobs = tests.iter().map(|test| {
             let case = suite.case(test)?;
+            if matches!(test.definition, Definition::Golden(..))
+                && let Some(source) = real_rows::source(&case, suite.pipelines)
+            {
+                return Err(format!(
+                    "it reads the real rows of `{source}`, and counts would tell about their sensitive values; give it a file of its own"
+                ));
+            }
             let plan = match &test.definition {
                 Definition::StepExample(step, _) => Plan::of_step(suite, &test.path, step, Some(&case.pipeline)),
                 _ => Plan::of_scenario(suite, &lookup, &case.pipeline),
@@ -146,10 +153,8 @@ impl Coverage {
         });
         let counted = parallel::map(jobs, |job: Result<(Case, Plan), String>| job.and_then(|(case, plan)| count(&case, plan)));
 
-        let mut found: BTreeMap<Item, Tally> = BTreeMap::new();
-        for (item, counter) in plans.into_iter().flat_map(|plan| plan.counters) {
-            found.entry(item).or_default().has_failed |= matches!(counter, Counter::Impossible);
-        }
+        let mut found: BTreeMap<Item, Tally> =
+            plans.into_iter().flat_map(|plan| plan.counters).map(|(item, _)| (item, Tally::default())).collect();
         let mut coverage = Self::default();
         for (test, counted) in tests.iter().zip(counted) {
             match counted {
@@ -213,26 +218,10 @@ impl Tally {
 
 /// The rows of one test for each item.
 fn count(case: &Case, plan: Plan) -> Result<Vec<(Item, Option<u64>)>, String> {
-    if let Some(source) = sensitive_source(case) {
-        return Err(format!(
-            "it reads the real rows of `{source}`, and counts would tell about their sensitive values; give it a file of its own"
-        ));
-    }
     // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
     let captured =
         capture(&plan.variant(&case.pipeline, true), &case.inputs).or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));
     let captured = captured.map_err(|error| error.to_string())?;
-    Ok(plan.counters.into_iter().map(|(item, counter)| (item, counter.read(&captured))).collect())
-}
-
-/// A source with sensitive columns for which the test has no rows of its own. The privacy proof covers outputs, but not the number of rows
-/// for which a condition such as `email like 'a%'` is true.
-fn sensitive_source(case: &Case) -> Option<&str> {
-    case.pipeline.nodes.iter().find_map(|node| {
-        let NodeKind::Source(source) = &node.kind else { return None };
-        let is_real = case.inputs.locations.get(&node.name).is_none_or(|own| own.path == source.location.path);
-        // The rows of examples are in another directory, whatever their files are called.
-        let is_real = is_real && case.inputs.root.join(runi_model::name::MANIFEST).exists();
-        (is_real && !source.previous && !node.sensitive.is_empty()).then_some(node.name.as_str())
-    })
+    let counters = plan.counters.into_iter().filter(|(_, counter)| !counter.is_out_of_reach(&captured));
+    Ok(counters.map(|(item, counter)| (item, counter.read(&captured))).collect())
 }

@@ -31,8 +31,8 @@ pub(super) enum Counter {
     Written { sink: String, column: String, value: String },
     /// The item belongs to a step that is not in a pipeline.
     Unused,
-    /// No probe can be written for it.
-    Impossible,
+    /// No probe can be written for this item of a stage.
+    Impossible(String),
 }
 
 impl Counter {
@@ -53,8 +53,13 @@ impl Counter {
                 }
                 Some(rows)
             }
-            Self::Unused | Self::Impossible => None,
+            Self::Unused | Self::Impossible(_) => None,
         }
+    }
+
+    /// Whether the item cannot be counted, but no row has reached its step either.
+    pub(super) fn is_out_of_reach(&self, captured: &Captured) -> bool {
+        matches!(self, Self::Impossible(stage) if Self::Stage(stage.clone()).read(captured) == Some(0))
     }
 }
 
@@ -202,7 +207,7 @@ impl Plan {
             let view = |(name, id): &(String, NodeId)| Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()));
             let views: Vec<(String, Schema)> = query.views.iter().filter_map(view).collect();
             let Some(sql) = case.queries.into_iter().find(|sql| suite.engine.query(sql, &views, &query.bindings).is_ok()) else {
-                self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible)));
+                self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible(node.name.clone()))));
                 continue;
             };
             let query = QueryNode { sql, then: conditions(items.len()), on_fail: OnFail::Warn, min_group: None, ..query.clone() };

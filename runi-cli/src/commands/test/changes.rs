@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Directories that have no inputs of tests. Tests themselves write to `.runi`.
+/// Directories that are not watched. Tests themselves write to `.runi`, and the others are large and rarely have inputs of tests.
 const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
 /// The shortest time between two comparisons.
 const PAUSE: Duration = Duration::from_millis(100);

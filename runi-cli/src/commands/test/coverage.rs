@@ -54,7 +54,9 @@ pub(super) fn report(
         TestFormat::Human => shell.print(&coverage.to_text()),
         TestFormat::Markdown => shell.print(&format!("\n#### Coverage: {total}\n\n{}", code_block(&coverage.to_text()))),
         // A program expects one document.
-        TestFormat::Json | TestFormat::Junit | TestFormat::Github => shell.message(&coverage.to_text()),
+        TestFormat::Json | TestFormat::Junit => shell.message(&coverage.to_text()),
+        // The runner of GitHub reads `##[command]` anywhere in a line of the log.
+        TestFormat::Github => shell.message(&coverage.to_text().replace("##[", "## [")),
     }
     let out = report_directory(suite.root, &args.coverage_out)?;
     write(&out, "coverage.json", &serde_json::to_string_pretty(&coverage.to_json())?)?;
@@ -64,8 +66,10 @@ pub(super) fn report(
     let mut exit = Exit::Ok;
     for Minimum { kind, percent } in &args.fail_under {
         let share = coverage.share(*kind);
-        if share.percent() < *percent {
-            let of = kind.map_or_else(String::new, |kind| format!(" of the kind `{}`", kind.as_str()));
+        let of = kind.map_or_else(String::new, |kind| format!(" of the kind `{}`", kind.as_str()));
+        if share.total == 0 {
+            shell.status(Tone::Warn, "Warning", &format!("no item{of} is measured, so the minimum of {percent}% checks nothing"));
+        } else if share.percent() < *percent {
             let error = CommandError::problems(format!("the tests cover {share}{of}, which is less than {percent}%"));
             shell.error(&error.hint("add rows for what is uncovered to an `Examples:` table or a golden"));
             exit = Exit::Problems;

@@ -100,7 +100,7 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     tests.retain(|test| args.partition.is_none_or(|partition| partition.has(&test.name)));
     if let Some(revision) = &args.changed_since {
         let all = tests.len();
-        changed::retain(&mut tests, suite, revision, global)?;
+        changed::retain(&mut tests, suite, revision, global).map_err(|error| changed::report(error, args.format, suite, shell))?;
         shell.status(Tone::Note, "Selected", &format!("{} of {}; the others are unchanged", tests.len(), plural(all as u64, "test")));
     }
     let results = if args.goldens.update || args.goldens.review {
