@@ -15,7 +15,7 @@ ROWS = {"Customer": 300, "Line": 1000, "Everything": 300}
 # Each query counts rows that must not exist.
 QUERIES = [
     *(f"select count(*) - count(distinct {key}) from 'Customer.parquet'" for key in ["id", "number", "email", "code"]),
-    *(f"select count(*) - count(distinct {key}) from 'Everything.parquet'" for key in ["huge", "single", "wide", "raw", "paris", "isin"]),
+    *(f"select count({key}) - count(distinct {key}) from 'Everything.parquet'" for key in ["huge", "single", "wide", "raw", "paris", "isin"]),
     "select count(*) - count(distinct (customer, position)) from 'Line.parquet'",
     "select count(*) from 'Line.parquet' anti join 'Customer.parquet' on customer = id",
     "select count(referrer) from 'Customer.parquet' a anti join 'Customer.parquet' b on a.referrer = b.id",

@@ -11,10 +11,11 @@ use clap::Args;
 use runi_engine::sink::{Claims, FormatWriter, SinkSpec};
 use runi_engine::source::SourceSpec;
 use runi_lang::workspace::{Report, Workspace};
+use runi_model::glob;
 use runi_model::ir::{Location, WriteMode};
 use runi_test::synth::{Generator, LOCALES, Locale, Options, Profile, SynthError, Violations};
 use serde_json::json;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 /// More rows than any disk holds. The limit keeps sums of row numbers from overflowing.
@@ -114,17 +115,18 @@ fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &R
         // A path can have an `=` too.
         let named = like.split_once('=').filter(|(name, _)| contracts.iter().any(|entry| entry.binding.contract.name == *name));
         let (name, file) = named.unwrap_or((&args.contract, like));
-        if out.canonicalize().is_ok_and(|out| global.directory().join(file).canonicalize().is_ok_and(|real| real == out)) {
-            return Err(CommandError::usage(format!("`--out` would replace the real data in `{file}`"))
-                .hint("write to another file")
+        let location = workspace::data_location(global, file, None)?;
+        if is_part_of(&std::path::absolute(&out).map_err(CommandError::io("use", &out))?, Path::new(&location.path)) {
+            return Err(CommandError::usage(format!("`--out` would change the real data in `{file}`"))
+                .hint("write to a file that `--like` does not read")
                 .into());
         }
-        let location = workspace::data_location(global, file, None)?;
         let source = SourceSpec { name: file, location: &location, contract: None, root: &root, read_before: None, needed: &[], key: None };
         for entry in contract::select(workspace, report, Some(name))? {
-            options
-                .like
-                .insert(name.to_owned(), Profile::learn(&entry.binding.contract, &workspace::connectors(workspace, &root), &source)?);
+            options.like.insert(
+                name.to_owned(),
+                Profile::learn(&entry.binding.contract, &contracts, &workspace::connectors(workspace, &root), &source)?,
+            );
         }
     }
     let generator = Generator::new(&args.contract, &contracts, &options)?;
@@ -135,13 +137,57 @@ fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &R
     for (target, rows) in generator.targets() {
         shell.status(Tone::Good, "Joins", &format!("`{target}` with `--seed {}` and at least {}", args.seed, plural(rows, "row")));
     }
-    if let Some(Violations { expected, unbroken, .. }) = &violations {
-        if !unbroken.is_empty() {
+    for target in generator.unlearned_targets() {
+        let text = format!("references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them");
+        shell.status(Tone::Warn, "Sensitive", &text);
+    }
+    if let Some(Violations { expected, unbroken, lacks_rows, .. }) = &violations {
+        if *lacks_rows {
+            shell.status(
+                Tone::Warn,
+                "Unbroken",
+                &format!("there are too few rows to try all rules; use more `--rows` for {}", unbroken.join(", ")),
+            );
+        } else if !unbroken.is_empty() {
             shell.status(Tone::Warn, "Unbroken", &format!("no row breaks only {}", unbroken.join(", or only ")));
         }
         shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
     }
     Ok(())
+}
+
+/// Whether a file, a directory or a pattern includes `out`, now or once it is written. Both paths are absolute.
+fn is_part_of(out: &Path, source: &Path) -> bool {
+    let target = resolved(out);
+    let fixed: PathBuf = source.components().take_while(|part| !glob::is_glob(&part.as_os_str().to_string_lossy())).collect();
+    let rest = source.strip_prefix(&fixed).ok().filter(|_| !source.exists());
+    let Some(matcher) = rest.and_then(|rest| glob::matcher(&rest.to_string_lossy())) else { return target.starts_with(resolved(source)) };
+    let base = resolved(&fixed);
+    let matches = |path: &Path| path.strip_prefix(&base).is_ok_and(|path| matcher.is_match(path));
+    // A file that matches can be a link to `out`.
+    let mut open = if target.exists() { vec![base.clone()] } else { Vec::new() };
+    while let Some(directory) = open.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                open.push(entry.path());
+            } else if matches(&entry.path()) && resolved(&entry.path()) == target {
+                return true;
+            }
+        }
+    }
+    matches(&target)
+}
+
+/// A path without links and `..`. It does not have to exist.
+fn resolved(path: &Path) -> PathBuf {
+    path.components().fold(PathBuf::new(), |mut path, part| {
+        if part == Component::ParentDir {
+            path.pop();
+        } else {
+            path.push(part);
+        }
+        path.canonicalize().unwrap_or(path)
+    })
 }
 
 /// The file appears when it is complete.

@@ -104,7 +104,11 @@ fn a_violating_row_is_quarantined_for_its_rule_alone() {
 fn rules_that_chance_would_not_keep_are_solved() {
     let fields = "a int32 @required @range(min=0, max=9000)\n  b int32 @required @range(min=0, max=9000)\n  x float64 @required\n  \
                   y float64 @required\n  code string @required\n  @rule \"sum\": a + b = 9000\n  @rule \"near\": abs(x - y) < 0.0001\n  \
-                  @rule \"listed\": code in ('DE-1', 'FR-2')";
+                  @rule \"listed\": code in ('DE-1', 'FR-2')\n  \
+                  p string @required\n  s string @required\n  l string @required\n  \
+                  account string @required @format(iban) @matches(\"^CH.*\")\n  at timestamp(UTC) @required\n  \
+                  @rule \"p\": starts_with(p, 'ORD-')\n  @rule \"s\": ends_with(s, '.x')\n  @rule \"l\": length(l) = 50\n  \
+                  @rule \"recent\": at <= now() and at > now() - interval '30 days'";
     let space = with_contracts(&format!("Contract: C\n  {fields}\n"));
     synth(&space, "C --rows 100 --out c.csv").exits(0);
     space.runi(&["contract", "validate", "C", "--data", "c.csv"]).exits(0);
@@ -112,7 +116,12 @@ fn rules_that_chance_would_not_keep_are_solved() {
 
 #[test]
 fn impossible_contracts_are_explained_at_their_place() {
-    let cases: [(&str, &[&str]); 6] = [
+    let cases: [(&str, &[&str]); 8] = [
+        ("a int32 @required @range(min=500)\n  @references(a, D.id)\n\nContract: D\n  id int32\n  @key(id)", &["E1501", "`--rows-of D=N`"]),
+        (
+            "id int32\n  lo int32 @required @range(min=50, max=60)\n  @key(id)\n  @rule \"r\": id > lo\n\nContract: D\n  x int32\n  @references(x, C.id)",
+            &["E1501", "`D.x` refers to `id`", "never computed"],
+        ),
         (
             "a string @required @matches(\".*\") @format(uuid) @length(max=10)",
             &["E1501", "both `@length` of `a` and `@format` of `a`", ":2:"],
@@ -146,7 +155,9 @@ fn rows_like_real_ones_have_their_distribution_but_no_sensitive_value() {
         writeln!(real, "{},{name},{},{team},{floor},secret {row}", row + 1, salary + row * 2).unwrap();
     }
     space.write("real.csv", real);
-    synth(&space, "Person --like real.csv --out real.csv").exits(2);
+    for files in ["real.csv --out real.csv", "r*.csv --out new/../real.csv", "r*.csv --out rows.csv"] {
+        synth(&space, &format!("Person --like {files}")).exits(2).stderr_has(&["real data"]);
+    }
     synth(&space, "Person --like real.csv --rows 1000 --out like.csv").exits(0);
     for name in ["id", "name", "salary", "remark"] {
         let (real, generated): (HashSet<String>, _) =
@@ -158,4 +169,42 @@ fn rows_like_real_ones_have_their_distribution_but_no_sensitive_value() {
     let well_paid = board.iter().filter(|row| crate::support::number(row, "salary") > Some(5000.0)).count();
     assert!((60..140).contains(&board.len()) && well_paid * 10 > board.len() * 7, "{well_paid} of {}", board.len());
     assert!((540..660).contains(&column(&space, "like.csv", "floor").len()));
+}
+
+#[test]
+fn real_texts_are_avoided_inside_of_lists_and_in_any_case() {
+    let space = with_contracts("Contract: C\n  names list<string> @required @pii(name)\n  name string @required @pii(name)\n");
+    let texts = |file: &str| -> [HashSet<String>; 2] {
+        let (rows, text) = (space.json_lines(file), |value: &serde_json::Value| value.as_str().map(str::to_lowercase));
+        let items = rows.iter().flat_map(|row| row["names"].as_array().unwrap());
+        [items.filter_map(text).collect(), rows.iter().filter_map(|row| text(&row["name"])).collect()]
+    };
+    synth(&space, "C --rows 200 --seed 5 --out plain.jsonl").exits(0);
+    let lines: Vec<String> = space.json_lines("plain.jsonl").iter().map(|row| serde_json::to_string(row).unwrap().to_lowercase()).collect();
+    space.write("real.jsonl", lines.join("\n"));
+    synth(&space, "C --rows 200 --like real.jsonl --out like.jsonl").exits(0);
+    for (real, generated) in texts("real.jsonl").iter().zip(&texts("like.jsonl")) {
+        assert!(generated.len() > 20 && generated.is_disjoint(real), "{generated:?}");
+    }
+}
+
+#[test]
+fn references_unique_fields_and_pay_grades_follow_the_real_rows() {
+    let space = with_contracts(
+        "Contract: C\n  d int32 @required\n  u int64 @unique\n  pay int64 @required @pii(salary)\n  @references(d, D.id)\n\n\
+         Contract: D\n  id int32 @pii(id)\n  @key(id)\n",
+    );
+    let row = |row: usize| if row.is_multiple_of(2) { format!("1,{row},50000\n") } else { "2,,9000000\n".to_owned() };
+    space.write("real.csv", format!("d,u,pay\n{}", (0..100).map(row).collect::<String>()));
+    synth(&space, "C --rows 200 --like real.csv --out c.csv").exits(0).stderr_has(&["`--like D=FILE`"]);
+    space.runi(&["contract", "validate", "C", "--data", "c.csv"]).exits(0);
+    assert!(column(&space, "c.csv", "d").iter().all(|id| id != "1" && id != "2"));
+    assert!((70..130).contains(&column(&space, "c.csv", "u").len()));
+    let is_near = |pay: &String| matches!(pay.parse::<i64>().unwrap(), 49_500..=50_500 | 8_910_000..=9_090_000);
+    // The first rows have the boundary values.
+    assert!(column(&space, "c.csv", "pay").iter().skip(3).all(is_near));
+
+    synth(&space, "C --rows 3 --rows-of D=500 --violations --out c.csv").exits(0).stderr_has(&["at least 3 rows", "more `--rows`"]);
+    space.write("real.csv", "d,u,pay\n1\n2\n");
+    synth(&space, "C --like real.csv --out c.csv").stderr_has(&["malformed (2)"]);
 }

@@ -109,7 +109,14 @@ impl Column {
 
     pub(super) fn values(&self, cells: &[Cell]) -> Result<ArrayRef> {
         if let Some(distinct) = &self.distinct {
-            return self.pick(&cells.iter().map(|cell| Pick::Nth(distinct.number(*cell))).collect::<Vec<_>>());
+            let is_null = |cell: &Cell| match &self.learned {
+                Some(learned) => matches!(learned.hint(*cell, 0), Hint::Null),
+                None => below(derive(derive(self.seed, cell.row), cell.attempt), NULLS) == 0,
+            };
+            // The first two rows have the bounds, and a reference needs a value in each row of its target.
+            let may_be_null = |cell: &Cell| self.nullable && !self.is_pinned && cell.row >= 2;
+            let pick = |cell: &Cell| if may_be_null(cell) && is_null(cell) { Pick::Null } else { Pick::Nth(distinct.number(*cell)) };
+            return self.pick(&cells.iter().map(pick).collect::<Vec<_>>());
         }
         let drawn = until_valid(cells, |cells, attempt| {
             let values = self.draw(cells, attempt)?;

@@ -150,7 +150,8 @@ impl Domain {
                 let most = MAX_ITEMS.min(key.count());
                 // The keys of one map follow each other, so they differ.
                 let (offsets, keys) = items(picks, most, |pick, at| match pick {
-                    Pick::Any(hash) | Pick::Unusual(hash) => Pick::Nth((hash % 8 + at) % key.count()),
+                    Pick::Any(hash) => Pick::Nth((hash % 8 + at) % key.count()),
+                    Pick::Unusual(hash) => Pick::Nth((hash % (1 << 24) + at) % key.count()),
                     other => other,
                 });
                 let (_, values) = items(picks, most, |pick, at| value.part(pick, at));
@@ -166,7 +167,8 @@ impl Domain {
     /// The pick of a part with this domain, in a nested value with the pick `whole`.
     fn part(&self, whole: Pick, at: u64) -> Pick {
         match whole {
-            Pick::Any(hash) | Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => Pick::Any(derive(hash, at)),
+            Pick::Any(hash) if below(derive(!hash, at), 20) > 0 => Pick::Any(derive(hash, at)),
+            Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => Pick::Unusual(derive(hash, at)),
             Pick::Nth(number) => Pick::Nth(number % self.count().max(1)),
             _ => Pick::Null,
         }

@@ -112,22 +112,43 @@ impl Finder<'_> {
                 self.found.push(fact.into_iter().collect());
             }
             Expr::Like { negated, expr, pattern, .. } if holds != *negated => {
-                if let Expr::Value(value) = &**pattern
-                    && let Value::SingleQuotedString(like) = &value.value
-                    && let Some(fact) = self.fact(expr, Test::Matches, Vec::new(), optional)
-                {
-                    let pattern = regex_syntax::escape(like).replace('_', "[a-z]").replace('%', "[a-z]*");
-                    self.found.push(vec![Fact { operands: vec![pattern], ..fact }]);
+                if let Some(like) = escaped_text(pattern) {
+                    self.add_pattern(expr, like.replace('_', "[a-z]").replace('%', "[a-z]*"), optional);
+                }
+            }
+            Expr::Function(_) if holds => {
+                for (function, before, after) in [("starts_with", "", "[a-z]*"), ("ends_with", "[a-z]*", "")] {
+                    if let [field, part] = arguments(expr, function)[..]
+                        && let Some(part) = escaped_text(part)
+                    {
+                        self.add_pattern(field, format!("{before}{part}{after}"), optional);
+                    }
                 }
             }
             _ => {}
         }
     }
 
+    fn add_pattern(&mut self, side: &Expr, pattern: String, optional: bool) {
+        if let Some(fact) = self.fact(side, Test::Matches, Vec::new(), optional) {
+            self.found.push(vec![Fact { operands: vec![pattern], ..fact }]);
+        }
+    }
+
     fn compare(&mut self, left: &Expr, test: Test, right: &Expr, optional: bool) {
         let (left_sql, right_sql) = (left.to_string(), right.to_string());
+        if let [field] = arguments(left, "length")[..]
+            && let Ok(length) = right_sql.parse::<u16>().map(i128::from)
+        {
+            let repeats = match test {
+                Test::Less | Test::AtMost => format!("0,{}", test.narrow((0, length), length).1),
+                Test::More | Test::AtLeast => format!("{},", test.narrow((0, length), length).0),
+                Test::Equal | Test::Matches => length.to_string(),
+            };
+            self.add_pattern(field, format!("[a-z]{{{repeats}}}"), optional);
+        }
         let mut facts = Vec::new();
-        if let Some(inner) = argument_of_abs(left).filter(|_| matches!(test, Test::Less | Test::AtMost)) {
+        if let ([inner], Test::Less | Test::AtMost) = (&arguments(left, "abs")[..], test) {
             self.solve(inner, test.mirrored(), format!("-({right_sql})"), optional, &mut facts);
             self.found.push(std::mem::take(&mut facts));
             self.solve(inner, test, right_sql, optional, &mut facts);
@@ -168,8 +189,15 @@ impl Finder<'_> {
     }
 }
 
-fn argument_of_abs(expr: &Expr) -> Option<&Expr> {
-    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = expr else { return None };
-    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))] = list.args.as_slice() else { return None };
-    name.to_string().eq_ignore_ascii_case("abs").then_some(inner)
+/// The arguments of a call of `function`. Any other expression has none.
+fn arguments<'a>(expr: &'a Expr, function: &str) -> Vec<&'a Expr> {
+    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = expr else { return Vec::new() };
+    let all = list.args.iter().filter(|_| name.to_string().eq_ignore_ascii_case(function));
+    all.filter_map(|argument| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(inner)) = argument { Some(inner) } else { None }).collect()
+}
+
+/// A text constant, as a regular expression.
+fn escaped_text(expr: &Expr) -> Option<String> {
+    let Expr::Value(value) = expr else { return None };
+    if let Value::SingleQuotedString(text) = &value.value { Some(regex_syntax::escape(text)) } else { None }
 }

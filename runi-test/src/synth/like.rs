@@ -6,15 +6,17 @@
 use super::column::Cell;
 use super::numbers::Span;
 use super::random::{below, derive, index, of_text};
-use super::scale::to_integers;
+use super::scale::{float, position, scale, to_integers};
 use super::{Result, SynthError};
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use runi_engine::connector::Connectors;
 use runi_engine::error::EngineError;
 use runi_engine::source::{ReadOptions, SourceSpec, contract_schema, plain};
+use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::types::DataType;
+use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -51,6 +53,7 @@ impl std::fmt::Debug for Profile {
 
 struct FieldProfile {
     name: String,
+    ty: DataType,
     sample: ArrayRef,
     /// For each row of the sample.
     hints: Vec<Hint>,
@@ -58,32 +61,41 @@ struct FieldProfile {
     /// The rows of each class.
     classes: Vec<Vec<usize>>,
     follows: Option<usize>,
-    /// For a sensitive or unique field, the hashes of its values in the whole file.
+    /// For a sensitive or unique field, the [`hashes`] of its values in the whole file.
     real: HashSet<u64>,
 }
 
 impl Profile {
-    /// Reads all rows of `source`, with the types of `contract`.
+    /// Reads all rows of `source`, with the types of `contract`. Its references lead to `contracts`.
     ///
     /// # Errors
     /// When the file cannot be read, has no rows, or lacks a field.
-    pub fn learn(contract: &Contract, connectors: &Connectors, source: &SourceSpec<'_>) -> std::result::Result<Self, SynthError> {
+    pub fn learn(
+        contract: &Contract,
+        contracts: &[ContractEntry],
+        connectors: &Connectors,
+        source: &SourceSpec<'_>,
+    ) -> std::result::Result<Self, SynthError> {
         let mut lenient = contract.clone();
         lenient.drift = DriftPolicy { missing: OnFail::Fail, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
         let open = connectors.read(&SourceSpec { contract: Some(&lenient), ..*source }, &ReadOptions::default())?;
-        let sensitive = contract.sensitive_fields();
+        let mut sensitive = contract.sensitive_fields();
+        let inherits = |name: &&String| !sensitive_targets(contracts, contract, name).is_empty();
+        sensitive.extend(contract.references.iter().map(|reference| &reference.column).filter(inherits).cloned());
         let is_secret =
             |field: &Field| sensitive.contains(&field.name) || contract.unique_columns().any(|key| *key == [field.name.as_str()]);
         // The contract itself lists the values of a boolean or an enum, and there are no others to use.
         let is_avoided = |field: &Field| is_secret(field) && !matches!(field.ty, DataType::Boolean | DataType::Enum(_));
         let mut real = vec![HashSet::new(); contract.fields.len()];
         let mut sample = Sample { batches: Vec::new(), rows: 0, one_in: 1, seen: 0 };
+        let mut malformed = 0;
         while let Some(mut piece) = open.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
                 let batch = &decoded.rows.batch;
+                malformed += decoded.malformed.len();
                 for ((field, values), real) in contract.fields.iter().zip(batch.columns()).zip(&mut real) {
                     if is_avoided(field) {
-                        real.extend(plain::texts(values)?.iter().flatten().map(|text| of_text(0, text)));
+                        real.extend(plain::texts(values)?.iter().flatten().flat_map(|text| hashes(&field.ty, text)));
                     }
                 }
                 sample.add(batch).map_err(super::engine_error)?;
@@ -91,7 +103,8 @@ impl Profile {
         }
         if sample.rows == 0 {
             let (source_name, file) = (contract.name.clone(), source.name.to_owned());
-            return Err(EngineError::BadInput { source_name, file, message: "has no rows to learn from".to_owned() }.into());
+            let reason = if malformed > 0 { format!(", because all of its records are malformed ({malformed})") } else { String::new() };
+            return Err(EngineError::BadInput { source_name, file, message: format!("has no rows to learn from{reason}") }.into());
         }
         let sample = concat_batches(&contract_schema(contract), &sample.batches).map_err(super::engine_error)?;
         let mut fields: Vec<FieldProfile> = Vec::new();
@@ -107,6 +120,64 @@ impl Profile {
     pub(super) fn field(&self, name: &str, seed: u64) -> Option<Learned> {
         Some(Learned { at: self.0.iter().position(|field| field.name == name)?, fields: Arc::clone(&self.0), seed })
     }
+}
+
+/// The contracts with a sensitive field that a field takes its values from, also through further references.
+pub(super) fn sensitive_targets<'a>(contracts: &'a [ContractEntry], contract: &'a Contract, field: &'a str) -> Vec<&'a str> {
+    let (mut open, mut seen, mut found) = (vec![(contract, field)], HashSet::new(), Vec::new());
+    while let Some((contract, field)) = open.pop() {
+        for reference in contract.references.iter().filter(|reference| reference.column == field) {
+            let target = contracts.iter().map(|entry| &entry.binding.contract).find(|target| target.name == reference.contract);
+            let Some(target) = target.filter(|_| seen.insert((&reference.contract, &reference.target))) else { continue };
+            if target.sensitive_fields().contains(&reference.target) {
+                found.push(target.name.as_str());
+            }
+            open.push((target, reference.target.as_str()));
+        }
+    }
+    found
+}
+
+/// The hashes of a value and of the texts inside of it. Case and outer spaces do not count, because a search ignores them too.
+fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
+    let mut inner = Vec::new();
+    if matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))
+        && let Ok(value) = serde_json::from_str::<Value>(text)
+    {
+        add_texts(ty, &value, &mut inner);
+    }
+    std::iter::once(hash(text)).chain(inner)
+}
+
+fn hash(text: &str) -> u64 {
+    of_text(0, &text.trim().to_lowercase())
+}
+
+fn add_texts(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
+    match (ty, value) {
+        (DataType::String, Value::String(text)) => hashes.push(hash(text)),
+        (DataType::List(item), Value::Array(items)) => items.iter().for_each(|one| add_texts(item, one, hashes)),
+        (DataType::Struct(parts), _) => parts.iter().for_each(|(name, ty)| add_texts(ty, &value[name.as_str()], hashes)),
+        (DataType::Map(key, item), Value::Object(entries)) => {
+            for (name, one) in entries {
+                hashes.extend((**key == DataType::String).then(|| hash(name)));
+                add_texts(item, one, hashes);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The values near one that many rows have: within a hundredth of a number, and at least a few steps.
+fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> Span {
+    let Some(scale) = scale(ty) else {
+        let (ty, value) = (sample.data_type(), float(key, sample.data_type()));
+        let width = if key == 0 { 1.0 } else { value.abs() / 100.0 };
+        return (position(value - width, ty).min(key), position(value + width, ty).max(key));
+    };
+    let steps = FREQUENT as i128;
+    let width = if sample.data_type().is_numeric() { (key / 100).abs().max(steps) } else { steps * scale.step };
+    (key.saturating_sub(width).max(scale.least).min(key), key.saturating_add(width).min(scale.most).max(key))
 }
 
 /// Rows from all parts of a file. Each time that there are too many, half of them go.
@@ -165,6 +236,7 @@ impl FieldProfile {
                 class_of[*row] = class;
                 let Some(key) = keys[*row] else { continue };
                 hints[*row] = match &field.ty {
+                    ty if ty.is_ordered() && is_secret && equal.len() >= FREQUENT => Hint::Between(around(key, ty, sample)),
                     ty if ty.is_ordered() && is_secret => {
                         let last = (before + equal.len() + FREQUENT).min(present.len()) - 1;
                         Hint::Between((present[before.saturating_sub(FREQUENT)], present[last]))
@@ -179,7 +251,16 @@ impl FieldProfile {
             }
             before += equal.iter().filter(|row| keys[**row].is_some()).count();
         }
-        Ok(Self { name: field.name.clone(), sample: Arc::clone(sample), hints, class_of, classes, follows: None, real })
+        Ok(Self {
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            sample: Arc::clone(sample),
+            hints,
+            class_of,
+            classes,
+            follows: None,
+            real,
+        })
     }
 
     /// The mutual information of the classes of two fields, less what independent fields have by chance.
@@ -228,10 +309,10 @@ impl Learned {
 
     /// Marks the values that the file has in a sensitive or unique field as invalid.
     pub(super) fn reject_real(&self, values: &ArrayRef, valid: &mut [bool]) -> Result<()> {
-        let real = &self.fields[self.at].real;
+        let FieldProfile { real, ty, .. } = &self.fields[self.at];
         if !real.is_empty() {
             for (text, valid) in plain::texts(values)?.iter().zip(valid) {
-                *valid &= !text.as_ref().is_some_and(|text| real.contains(&of_text(0, text)));
+                *valid &= !text.as_ref().is_some_and(|text| hashes(ty, text).any(|hash| real.contains(&hash)));
             }
         }
         Ok(())

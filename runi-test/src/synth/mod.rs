@@ -42,13 +42,14 @@ use chrono::{DateTime, Utc};
 use column::{Column, Source};
 use group::Group;
 use plan::Planner;
+use problems::RuleName;
 use rayon::prelude::*;
 use runi_engine::error::EngineError;
 use runi_engine::source::contract_schema;
 use runi_lang::check::ContractEntry;
 use runi_model::contract::Contract;
 use runi_model::diagnostic::Diagnostic;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -178,15 +179,34 @@ impl<'a> Generator<'a> {
     #[must_use]
     pub fn targets(&self) -> BTreeMap<&str, u64> {
         let mut targets = BTreeMap::new();
-        for column in &self.columns {
+        for (at, column) in self.columns.iter().enumerate() {
             if let Source::Reference { target, rows, .. } = &column.source
                 && target.contract != self.contract.name
             {
                 let needed = targets.entry(target.contract.as_str()).or_default();
-                *needed = column.distinct.as_ref().map_or(*rows, keys::Distinct::end).max(*needed);
+                // A row refers to a later one only when earlier values were rejected.
+                let takes_any = column.ty == target.ty && target.distinct.is_some() && column.learned.is_none() && !self.has_rules(at);
+                let rows = if takes_any { self.planner.options.rows.min(*rows) } else { *rows };
+                *needed = column.distinct.as_ref().map_or(rows, keys::Distinct::end).max(*needed);
             }
         }
         targets
+    }
+
+    /// Whether a rule can reject a value that a field takes from its target.
+    fn has_rules(&self, at: usize) -> bool {
+        let limits = |rule: &RuleName| matches!(rule, RuleName::OfField(kind, name) if *name == self.columns[at].name && !["required", "references"].contains(kind));
+        RuleName::all(&self.contract).iter().any(limits)
+            || self.contract.rules.iter().any(|rule| facts::fields_in(&rule.sql, &self.contract).contains(&at))
+    }
+
+    /// For rows that resemble real ones: the contracts whose sensitive values they refer to, and whose real values are not known.
+    #[must_use]
+    pub fn unlearned_targets(&self) -> BTreeSet<&str> {
+        let like = &self.planner.options.like;
+        let fields = self.contract.fields.iter().filter(|_| like.contains_key(&self.contract.name));
+        let targets = fields.flat_map(|field| like::sensitive_targets(self.planner.contracts, &self.contract, &field.name));
+        targets.filter(|target| !like.contains_key(*target)).collect()
     }
 
     /// The rows with these numbers, counted from 0. Numbers from [`Options::rows`] on are left out.

@@ -8,7 +8,7 @@ use super::keys::{self, Distinct};
 use super::numbers::Numbers;
 use super::pattern::{MAX_LENGTH, Pattern};
 use super::random::{derive, of_text};
-use super::scale::to_integers;
+use super::scale::{scale, to_integers};
 use super::text::{Texts, lengths};
 use super::{DEFAULT_TARGET_ROWS, Failure, Options, Result, problems};
 use arrow::array::{Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array};
@@ -168,6 +168,12 @@ impl Planner<'_> {
                 };
                 limits = to_integers(&value)?.into_iter().flatten().fold(limits, |limits, bound| test.narrow(limits, bound));
             }
+            if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
+                let now = constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
+                let end = now.filter(|now| *now > limits.0).map_or(limits.1, |now| now.min(limits.1));
+                // The rows must still be valid when somebody reads them.
+                limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
+            }
             return Numbers::new(field, limits)?.map(|numbers| Domain::Numbers(Box::new(numbers))).ok_or_else(|| column.stuck(0));
         }
         if field.ty != DataType::String {
@@ -181,6 +187,21 @@ impl Planner<'_> {
         }
         let patterns: Vec<String> = facts.into_iter().filter(|fact| fact.test == Test::Matches).flat_map(|fact| fact.operands).collect();
         texts(Texts::ways(field, &patterns, self.options.locale), field, column, is_unique)
+    }
+}
+
+/// Whether a comparison sets a lower bound that rises with the time.
+fn expires(fact: &Fact) -> bool {
+    let has_clock = |sql: String| sql.contains("now(") || sql.contains("current_");
+    matches!(fact.test, Test::More | Test::AtLeast) && fact.operands.iter().any(|sql| has_clock(sql.to_lowercase()))
+}
+
+/// The length of a day, for a type that has days.
+fn day(ty: &DataType) -> Option<i128> {
+    match ty {
+        DataType::Date => Some(1),
+        DataType::Timestamp { .. } => scale(ty).map(|scale| scale.step * 86_400),
+        _ => None,
     }
 }
 

@@ -138,8 +138,29 @@ pub(super) fn contradiction(planner: &Planner<'_>, name: &str, fields: &[String]
     if planner.options.like.contains_key(name) {
         diagnostic.notes.push("sensitive and unique fields cannot have the values that they have in the file of `--like`".to_owned());
     }
-    Ok(diagnostic
-        .with_help("change a rule; if valid rows are only rare, narrow the fields, or write a comparison such as `total = net + tax`"))
+    for from in planner.contracts.iter().map(|entry| &entry.binding.contract).filter(|_| fields.len() > 1) {
+        for Reference { column, target, .. } in from.references.iter().filter(|one| one.contract == name && fields.contains(&one.target)) {
+            diagnostic.notes.push(format!("`{}.{column}` refers to `{target}`, so its values cannot follow other fields", from.name));
+        }
+    }
+    let is_blamed = |one: &&Reference| one.contract != name && needed.contains(&&RuleName::OfField("references", one.column.clone()));
+    let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
+    let like = &planner.options.like;
+    let help = match whole.references.iter().find(is_blamed).map(|reference| &reference.contract) {
+        Some(target) if like.contains_key(name) && !like.contains_key(target) => {
+            format!(
+                "add `--like {target}=FILE`, so that `{target}` avoids its real values too, or allow more rows with `--rows-of {target}=N`"
+            )
+        }
+        Some(target) => format!("change a rule; if only later rows of `{target}` fit, allow more of them with `--rows-of {target}=N`"),
+        None if fields.len() > 1 && fields.iter().any(is_key) => {
+            "change a rule; a key or a unique field is never computed from other fields, so give it a `@range` that fits them".to_owned()
+        }
+        None => {
+            "change a rule; if valid rows are only rare, narrow the fields, or write a comparison such as `total = net + tax`".to_owned()
+        }
+    };
+    Ok(diagnostic.with_help(help))
 }
 
 pub(super) fn too_few(entry: &ContractEntry, key: &[String], found: u64, rows: u64) -> Failure {

@@ -6,7 +6,7 @@ use super::meaning::{self, Meaning};
 use super::pattern::{Lengths, Pattern};
 use super::random::{derive, index, shuffle};
 use arrow::datatypes::DataType;
-use runi_engine::rules::Bounds;
+use runi_engine::rules::{Bounds, COUNTRIES};
 use runi_model::contract::Field;
 use std::collections::HashSet;
 use std::fmt::Write;
@@ -38,7 +38,12 @@ impl Texts {
             None => of_meaning(meaning::of(field), lengths, locale),
         };
         let own = field.rules.matches.iter().map(|(pattern, _)| pattern).chain(patterns);
-        ways.extend(own.filter_map(|source| pattern(source, lengths, check)));
+        ways.extend(own.clone().filter_map(|source| pattern(source, lengths, check)));
+        if format == Some("iban") {
+            // A pattern such as `CH.*` names only the country.
+            let named = COUNTRIES.iter().filter(|country| own.clone().any(|source| source.contains(**country)));
+            ways.extend(named.filter_map(|country| pattern(&format!("{country}[0-9]{{19}}"), lengths, check)));
+        }
         if format.is_none() {
             ways.extend(["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"].into_iter().filter_map(|source| pattern(source, lengths, None)));
         }

@@ -41,6 +41,8 @@ pub struct Violations {
     pub expected: Vec<Violation>,
     /// The rules that no row breaks: none was found that breaks them alone, or there are too few rows.
     pub unbroken: Vec<String>,
+    /// Whether a rule was not tried, because no row was left for it.
+    pub lacks_rows: bool,
 }
 
 /// A contract that a violating row keeps, and the columns that differ from the valid ones.
@@ -60,10 +62,12 @@ impl Generator<'_> {
         let (mut rows, mut expected, mut unbroken) = (Vec::new(), Vec::new(), Vec::new());
         // The rows are filled from the end, because it is not known how many there will be.
         let mut free = self.planner.options.rows;
+        let mut lacks_rows = false;
         let of_fields = self.contract.fields.iter().filter_map(|field| field.rules.unique.as_ref());
         for key in of_fields.chain(&self.contract.keys).rev() {
             let rule = format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","));
             let Some(pair) = (free > 2).then(|| self.duplicate(key, free - 2, &judge)).transpose()?.flatten() else {
+                lacks_rows |= free <= 2;
                 unbroken.push(rule);
                 continue;
             };
@@ -83,12 +87,13 @@ impl Generator<'_> {
                 }
             }
             if free == before {
+                lacks_rows |= free <= 1;
                 unbroken.push(rule.id());
             }
         }
         expected.reverse();
         unbroken.reverse();
-        Ok(Violations { rows: concat_batches(&self.schema, rows.iter().rev())?, expected, unbroken })
+        Ok(Violations { rows: concat_batches(&self.schema, rows.iter().rev())?, expected, unbroken, lacks_rows })
     }
 
     /// The row of a variant, if it breaks exactly the rules `broken`.
@@ -118,6 +123,15 @@ impl Generator<'_> {
         };
         let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else { return Ok(None) };
         let copied: Vec<usize> = (0..self.columns.len()).filter(|at| is_copied(&self.columns[*at].name)).collect();
+        // Null is no duplicate, so such a field gets the value that it has left out.
+        let mut filled = Vec::new();
+        for at in copied.iter().copied().filter(|at| first.column(*at).is_null(0)) {
+            if let Some(distinct) = &self.columns[at].distinct {
+                filled.push((at, self.constant(at, self.columns[at].pick(&[Pick::Nth(distinct.number(Cell::first(row)))])?)?));
+            }
+        }
+        let first = if filled.is_empty() { Some(first) } else { self.row((self.contract.clone(), filled), row, judge, &[])? };
+        let Some(first) = first else { return Ok(None) };
         if self.contract.unique_columns().filter(|other| !stays_unique(other)).count() > 1
             || copied.iter().any(|at| first.column(*at).is_null(0))
         {
