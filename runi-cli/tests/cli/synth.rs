@@ -102,13 +102,23 @@ fn a_violating_row_is_quarantined_for_its_rule_alone() {
 
 #[test]
 fn rules_that_chance_would_not_keep_are_solved() {
-    let fields = "a int32 @required @range(min=0, max=9000)\n  b int32 @required @range(min=0, max=9000)\n  x float64 @required\n  \
-                  y float64 @required\n  code string @required\n  @rule \"sum\": a + b = 9000\n  @rule \"near\": abs(x - y) < 0.0001\n  \
-                  @rule \"listed\": code in ('DE-1', 'FR-2')\n  \
-                  p string @required\n  s string @required\n  l string @required\n  \
-                  account string @required @format(iban) @matches(\"^CH.*\")\n  at timestamp(UTC) @required\n  \
-                  @rule \"p\": starts_with(p, 'ORD-')\n  @rule \"s\": ends_with(s, '.x')\n  @rule \"l\": length(l) = 50\n  \
-                  @rule \"recent\": at <= now() and at > now() - interval '30 days'";
+    let fields = r#"a int32 @required @range(min=0, max=9000)
+  b int32 @required @range(min=0, max=9000)
+  x float64 @required
+  y float64 @required
+  code string @required
+  p string @required
+  s string @required
+  l string @required
+  account string @required @format(iban) @matches("^CH.*")
+  at timestamp(UTC) @required
+  @rule "sum": a + b = 9000
+  @rule "near": abs(x - y) < 0.0001
+  @rule "listed": code in ('DE-1', 'FR-2')
+  @rule "prefix": starts_with(p, 'ORD-')
+  @rule "suffix": ends_with(s, '.x')
+  @rule "length": length(l) = 50
+  @rule "recent": at <= now() and at > now() - interval '30 days'"#;
     let space = with_contracts(&format!("Contract: C\n  {fields}\n"));
     synth(&space, "C --rows 100 --out c.csv").exits(0);
     space.runi(&["contract", "validate", "C", "--data", "c.csv"]).exits(0);
