@@ -97,7 +97,7 @@ impl Cluster {
         self.barn.list(&directories_prefix(run), "", ALL)?.0.iter().map(message).collect()
     }
 
-    /// `None` if the run is no job, or has ended.
+    /// `None` if the run is not a job, or has ended.
     pub(crate) fn job_request(&self, run: &Run) -> Result<Option<StartJobRequest>, BarnError> {
         let key = job_request_key(run);
         self.barn.get(&key)?.map(|entry| self.opened(run, &key, &entry.value)).transpose()

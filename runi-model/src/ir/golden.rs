@@ -78,7 +78,7 @@ impl Tolerance {
     /// Reads an item of `tolerance=`, which may name its column: `price: 0.01`.
     ///
     /// # Errors
-    /// The message says what is no tolerance.
+    /// The message says why the text is not a valid tolerance.
     pub fn with_column(item: &str) -> Result<(Option<&str>, Self), String> {
         let (column, amount) = item.rsplit_once(':').map_or((None, item), |(column, amount)| (Some(column.trim()), amount));
         Ok((column, amount.trim().parse()?))
