@@ -9,7 +9,8 @@ use std::path::Path;
 
 /// The sources for which a golden names no file, with their names.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &SourceNode)> {
-    let is_read = |name: &String| pipeline.goldens.iter().any(|golden| golden.inputs.iter().all(|(view, _)| view != name));
+    let goldens = || pipeline.goldens.iter().filter(|golden| pipeline.synthetic_for(golden).is_none());
+    let is_read = move |name: &String| goldens().any(|golden| golden.inputs.iter().all(|(view, _)| view != name));
     pipeline.nodes.iter().filter_map(move |node| match &node.kind {
         NodeKind::Source(source) if !source.previous && is_read(&node.name) => Some((&node.name, source)),
         _ => None,

@@ -2,9 +2,10 @@
 
 use crate::capture::{Inputs, capture};
 use crate::report::Outcome;
-use crate::{example, golden};
+use crate::{example, golden, synthetic};
 use runi_lang::ast::Examples;
 use runi_model::ir::{GoldenNode, Pipeline};
+use std::path::PathBuf;
 
 #[derive(Debug)]
 pub struct Case {
@@ -16,7 +17,9 @@ pub struct Case {
 
 #[derive(Debug)]
 pub(crate) enum Expected {
-    Golden(GoldenNode),
+    /// With the root of the workspace.
+    Golden(GoldenNode, PathBuf),
+    Rejected(synthetic::Rejected),
     Tables(Examples),
 }
 
@@ -26,7 +29,8 @@ impl Case {
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
         let captured = capture(pipeline, &self.inputs).map_err(|error| error.to_string());
         let outcome = captured.and_then(|captured| match &self.expected {
-            Expected::Golden(golden) => golden::judge(golden, &captured, &self.inputs.root),
+            Expected::Golden(golden, root) => golden::judge(golden, &captured, root),
+            Expected::Rejected(rows) => synthetic::judge(rows, &captured),
             Expected::Tables(example) => example::judge(example, &captured),
         });
         outcome.unwrap_or_else(|message| Outcome::Broken { message })

@@ -4,13 +4,15 @@
 //! in the same file, touches nothing.
 
 use crate::suite::{Definition, Suite, Test};
+use crate::synthetic::ingredients;
 use runi_lang::ast::{ParamType, StepDef};
 use runi_lang::check::Lookup;
 use runi_lang::workspace::FileTree;
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{GoldenNode, NodeKind, Pipeline};
+use runi_model::ir::{GoldenNode, NodeKind, Pipeline, SyntheticNode};
 use runi_model::name::MANIFEST;
 use serde_json::{Value, json};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -29,16 +31,20 @@ impl Suite<'_> {
         // Many tests have the same scenario, and the same files.
         let mut scenarios: BTreeMap<String, Option<String>> = BTreeMap::new();
         let mut files: BTreeMap<String, Option<String>> = BTreeMap::new();
+        let contracts = LazyCell::new(|| self.workspace.contracts());
+        let generated = |pipeline: &Pipeline, synthetic: &SyntheticNode| ingredients(pipeline, synthetic, &contracts);
         let fingerprint = |test: &Test<'_>| {
             let mut scenario = |pipeline: &Pipeline| scenarios.entry(pipeline.slug.clone()).or_insert_with(|| compiled(pipeline)).clone();
             let text = self.workspace.text(&test.path)?;
             let parts = match &test.definition {
                 Definition::ScenarioExample(pipeline, example) => json!([scenario(pipeline)?, part(&text, example.range)?]),
                 Definition::StepExample(step, example) => json!([self.step(step, &text)?, part(&text, example.range)?]),
+                Definition::Synthetic(pipeline, synthetic) => json!([scenario(pipeline)?, generated(pipeline, synthetic)]),
                 Definition::Golden(pipeline, golden) => {
                     let data = |path: &str| files.entry(path.to_owned()).or_insert_with(|| self.data(path)).clone();
                     let data: Vec<String> = paths(pipeline, golden).map(data).collect::<Option<_>>()?;
-                    json!([scenario(pipeline)?, without_positions(serde_json::to_value(golden).ok()?), data])
+                    let rows = pipeline.synthetic_for(golden).map(|synthetic| generated(pipeline, synthetic));
+                    json!([scenario(pipeline)?, without_positions(serde_json::to_value(golden).ok()?), data, rows])
                 }
             };
             Some(Fingerprint(*blake3::hash(json!([test.name, test.path, settings.as_deref(), parts]).to_string().as_bytes()).as_bytes()))
@@ -80,9 +86,9 @@ fn part(text: &str, range: TextRange) -> Option<&str> {
     text.get(usize::from(range.start())..usize::from(range.end())).map(str::trim)
 }
 
-/// The digest of a pipeline without its goldens.
+/// The digest of a pipeline without its tests.
 fn compiled(pipeline: &Pipeline) -> Option<String> {
-    let value = serde_json::to_value(Pipeline { goldens: Vec::new(), ..pipeline.clone() }).ok()?;
+    let value = serde_json::to_value(Pipeline { goldens: Vec::new(), synthetic: None, ..pipeline.clone() }).ok()?;
     Some(blake3::hash(without_positions(value).to_string().as_bytes()).to_string())
 }
 
@@ -99,12 +105,13 @@ fn without_positions(value: Value) -> Value {
 
 /// The paths that a golden reads.
 fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<Item = &'p str> {
-    let sources = pipeline.nodes.iter().filter_map(move |node| match &node.kind {
-        NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => {
-            Some(&source.location.path)
-        }
-        _ => None,
-    });
+    let sources =
+        pipeline.nodes.iter().filter(move |_| pipeline.synthetic_for(golden).is_none()).filter_map(move |node| match &node.kind {
+            NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => {
+                Some(&source.location.path)
+            }
+            _ => None,
+        });
     golden.files().chain(sources).map(String::as_str)
 }
 

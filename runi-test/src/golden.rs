@@ -16,6 +16,7 @@ use crate::report::{Outcome, row_text};
 use crate::table::{Row, Table, TableError};
 use arrow::datatypes::SchemaRef;
 use output::{Output, output};
+use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, NodeKind, Pipeline, SinkNode};
 use runi_model::text::plural;
@@ -25,8 +26,11 @@ use std::path::Path;
 const UPDATE: &str = "if the output is right, run `runi test --update`";
 const CORRECT: &str = "correct the file, or run `runi test --update`";
 
-pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Result<Case, String> {
-    let mut inputs = Inputs::in_workspace(root);
+pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, workspace: &Workspace, root: &Path) -> Result<Case, String> {
+    let mut inputs = match pipeline.synthetic_for(golden) {
+        Some(synthetic) => crate::synthetic::inputs(pipeline, synthetic, workspace)?.0,
+        None => Inputs::in_workspace(root),
+    };
     for (view, path) in &golden.inputs {
         let declared = pipeline.nodes.iter().find(|node| node.name == *view).and_then(|node| match &node.kind {
             NodeKind::Source(source) => Some(&source.location),
@@ -37,7 +41,7 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, root: &Path) -> Res
     if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
         inputs.before = Some(Before::read(root, path, sink)?);
     }
-    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone()) })
+    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone(), root.to_owned()) })
 }
 
 /// Compares an output with its golden.

@@ -19,6 +19,7 @@ pub mod report;
 pub mod runs;
 pub mod suite;
 pub mod synth;
+mod synthetic;
 pub mod table;
 pub mod view;
 

@@ -19,7 +19,7 @@ const CONTEXT: usize = 30;
 
 #[derive(Debug, Serialize)]
 pub struct TestResult {
-    /// `golden` or `example`.
+    /// `golden`, `example` or `synthetic`.
     pub kind: &'static str,
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
     pub name: String,

@@ -1,16 +1,16 @@
 //! Runs the tests of a workspace: the examples of its steps and scenarios, and its goldens.
 
-use crate::case::Case;
+use crate::case::{Case, Expected};
 use crate::report::{Outcome, TestResult};
 use crate::runs::Repeat;
-use crate::{example, golden};
+use crate::{example, golden, synthetic};
 use runi_lang::ast::{Examples, StepDef};
 use runi_lang::check::{Lookup, ScenarioFacts};
 use runi_lang::select::{SelectError, select};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::nearest;
-use runi_model::ir::{GoldenNode, Pipeline};
+use runi_model::ir::{GoldenNode, Pipeline, SyntheticNode};
 use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ impl Selection {
     }
 }
 
-/// A golden or an example.
+/// A golden, an example, or the test of `@synthetic`.
 #[derive(Debug, Clone)]
 pub struct Test<'a> {
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
@@ -84,7 +84,11 @@ pub struct Test<'a> {
 impl Test<'_> {
     pub(crate) fn result(&self, outcome: Outcome) -> TestResult {
         TestResult {
-            kind: if matches!(self.definition, Definition::Golden(..)) { "golden" } else { "example" },
+            kind: match self.definition {
+                Definition::Golden(..) => "golden",
+                Definition::Synthetic(..) => "synthetic",
+                Definition::ScenarioExample(..) | Definition::StepExample(..) => "example",
+            },
             name: self.name.clone(),
             place: format!("{}:{}", self.path, self.line),
             outcome,
@@ -95,6 +99,7 @@ impl Test<'_> {
 #[derive(Debug, Clone)]
 pub enum Definition<'a> {
     Golden(&'a Pipeline, &'a GoldenNode),
+    Synthetic(&'a Pipeline, &'a SyntheticNode),
     ScenarioExample(&'a Pipeline, Examples),
     StepExample(Box<StepDef>, Examples),
 }
@@ -135,6 +140,12 @@ impl<'a> Suite<'a> {
                 for example in &scenario.examples {
                     tests.push(example_test(&slug, example, Definition::ScenarioExample(pipeline, example.clone())));
                 }
+                tests.extend(pipeline.synthetic.iter().map(|synthetic| Test {
+                    name: format!("{slug}: each violating row is set aside by its rule"),
+                    path: synthetic.origin.path.clone(),
+                    line: synthetic.origin.line as usize,
+                    definition: Definition::Synthetic(pipeline, synthetic),
+                }));
                 tests.extend(pipeline.goldens.iter().map(|golden| Test {
                     name: format!("{slug} → {}", golden.output),
                     path: golden.origin.path.clone(),
@@ -152,7 +163,11 @@ impl<'a> Suite<'a> {
     /// The message says why the test cannot run.
     pub fn case(&self, test: &Test<'_>) -> Result<Case, String> {
         match &test.definition {
-            Definition::Golden(pipeline, golden) => golden::case(pipeline, golden, self.root),
+            Definition::Golden(pipeline, golden) => golden::case(pipeline, golden, self.workspace, self.root),
+            Definition::Synthetic(pipeline, synthetic) => {
+                let (inputs, rejected) = synthetic::inputs(pipeline, synthetic, self.workspace)?;
+                Ok(Case { pipeline: (*pipeline).clone(), inputs, expected: Expected::Rejected(rejected) })
+            }
             Definition::ScenarioExample(pipeline, example) => example::scenario_case(pipeline, example),
             Definition::StepExample(step, example) => example::step_case(&test.path, step, example, &self.workspace.lookup(), self.engine),
         }

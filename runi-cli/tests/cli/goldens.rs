@@ -108,7 +108,7 @@ fn the_compiler_refuses_modes_that_cannot_work() {
         ("key=idd", "unknown column `idd`"),
         ("order=sorted", "unknown order `sorted`"),
         ("key=id, columns=place", "`id` is in the key, but it is not compared"),
-        ("tolerance=NaN", "`NaN` is no tolerance"),
+        ("tolerance=NaN", "`NaN` is not a valid tolerance"),
         ("tolerance=\"place: 1\"", "applies to no column"),
         ("before=\"golden/in.csv\"", "does not depend on the rows that it had before"),
     ];

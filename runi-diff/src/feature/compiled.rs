@@ -324,6 +324,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         asserts: Vec::new(),
         alerts: Vec::new(),
         goldens: Vec::new(),
+        synthetic: None,
         lineage: Vec::new(),
         // A version without keyed masks has no key.
         mask_key: pipeline.mask_key.clone().filter(|_| other.mask_key.is_some()),

@@ -1,8 +1,8 @@
-//! Compares thresholds, assertions, alerts, goldens and examples of a scenario.
+//! Compares thresholds, assertions, alerts, goldens, synthetic rows and examples of a scenario.
 
 use super::arguments::{changed_arguments, named_arguments};
 use super::{Comparison, golden_mode, shorten};
-use runi_lang::ast::{Examples, Golden, Scenario, Table, TitledSql};
+use runi_lang::ast::{Examples, Golden, Scenario, Synthetic, Table, TitledSql};
 use runi_model::compatibility::rules::{V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025};
 use runi_model::diagnostic::TextRange;
 use runi_model::scalar::Percent;
@@ -14,6 +14,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     assertions(cx, &old.asserts, &new.asserts);
     alerts(cx, old, new);
     goldens(cx, &old.goldens, &new.goldens);
+    synthetic(cx, old, new);
     examples(cx, &old.examples, &new.examples);
 }
 
@@ -153,6 +154,21 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
     for golden in added {
         cx.report(&V018, "", format!("the golden `{}` was added", golden.output.value), None, Some(golden.range));
     }
+}
+
+/// `@synthetic` is a test, and the input of each golden that names none.
+fn synthetic(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+    let (before, after) = (old.synthetic.as_ref(), new.synthetic.as_ref());
+    let shown = |tag: &Synthetic| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
+    let has_readers = || old.goldens.iter().any(|golden| golden.input.is_none() && golden.named_inputs(&[]).next().is_none());
+    let (rule, message) = match (before.map(shown), after.map(shown)) {
+        (None, Some(added)) if has_readers() => (&V020, format!("goldens without an input now read the rows of {added}")),
+        (None, Some(added)) => (&V018, format!("the test {added} was added")),
+        (Some(removed), None) => (&V019, format!("the test {removed} was removed")),
+        (Some(was), Some(now)) if was != now => (&V020, format!("the test is now {now}, was {was}")),
+        _ => return,
+    };
+    cx.report(rule, "", message, before.map(|tag| tag.range), after.map(|tag| tag.range));
 }
 
 /// The content of an example, without its layout.

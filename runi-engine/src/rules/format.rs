@@ -45,23 +45,59 @@ fn is_upper_or_digit(byte: u8) -> bool {
     byte.is_ascii_uppercase() || byte.is_ascii_digit()
 }
 
-/// An address that needs no quotes, with at least two labels in the domain and at most 254 bytes.
-fn email(text: &str) -> bool {
-    let Some((local, domain)) = text.rsplit_once('@') else { return false };
-    let atom =
-        |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte));
-    text.len() <= 254 && local.len() <= 64 && local.split('.').all(atom) && domain.contains('.') && hostname(domain)
+/// For each byte, whether it is a letter, a digit or one of `others`.
+const fn alphanumeric_or(mut others: &[u8]) -> [bool; 256] {
+    let (mut table, mut byte) = ([false; 256], 0_u8);
+    while byte < 128 {
+        table[byte as usize] = byte.is_ascii_alphanumeric();
+        byte += 1;
+    }
+    while let [first, rest @ ..] = others {
+        table[*first as usize] = true;
+        others = rest;
+    }
+    table
 }
 
-/// RFC 1123: labels of letters, digits and inner hyphens, at most 63 bytes each and 253 in all.
+static IN_LOCAL_PART: [bool; 256] = alphanumeric_or(b".!#$%&'*+-/=?^_`{|}~");
+static IN_LABEL: [bool; 256] = alphanumeric_or(b"-");
+
+/// An address that needs no quotes, with at least two labels in the domain and at most 254 bytes.
+///
+/// This reads each byte once. Splitting such short texts takes several times as long.
+fn email(text: &str) -> bool {
+    let (bytes, mut before) = (text.as_bytes(), b'.');
+    for (at, byte) in bytes.iter().copied().enumerate() {
+        if !IN_LOCAL_PART[usize::from(byte)] {
+            return byte == b'@' && before != b'.' && at <= 64 && bytes.len() <= 254 && labels(&bytes[at + 1..]) > Some(1);
+        }
+        if [before, byte] == *b".." {
+            return false;
+        }
+        before = byte;
+    }
+    false
+}
+
 fn hostname(text: &str) -> bool {
-    let label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    text.len() <= 253 && text.split('.').all(label)
+    text.len() <= 253 && labels(text.as_bytes()).is_some()
+}
+
+/// The number of labels in a valid host name. RFC 1123: they have letters, digits and inner hyphens, and at most 63 bytes each.
+fn labels(mut name: &[u8]) -> Option<usize> {
+    let mut count = 0;
+    loop {
+        let (label, rest) = name.split_at(name.iter().position(|byte| !IN_LABEL[usize::from(*byte)]).unwrap_or(name.len()));
+        if label.len() > 63 || *label.first()? == b'-' || *label.last()? == b'-' {
+            return None;
+        }
+        count += 1;
+        match rest {
+            [] => return Some(count),
+            [b'.', rest @ ..] => name = rest,
+            _ => return None,
+        }
+    }
 }
 
 fn uuid(text: &str) -> bool {

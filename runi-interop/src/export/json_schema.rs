@@ -67,11 +67,15 @@ fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions
         schema["deprecated"] = json!(true);
     }
     schema["type"] = json!("object");
+    // `@key` refuses null, too.
+    let is_required =
+        |field: &Field| field.is_required() || contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name));
     let properties = contract.fields.iter().enumerate();
-    let properties: Map<String, Value> =
-        properties.map(|(i, field)| (field.name.clone(), Value::Object(property(field, extensions_of_fields.get(i))))).collect();
+    let properties: Map<String, Value> = properties
+        .map(|(i, field)| (field.name.clone(), Value::Object(property(field, is_required(field), extensions_of_fields.get(i)))))
+        .collect();
     schema["properties"] = Value::Object(properties);
-    let required: Vec<&str> = contract.fields.iter().filter(|field| field.is_required()).map(|field| field.name.as_str()).collect();
+    let required: Vec<&str> = contract.fields.iter().filter(|field| is_required(field)).map(|field| field.name.as_str()).collect();
     if !required.is_empty() {
         schema["required"] = json!(required);
     }
@@ -84,8 +88,8 @@ fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions
     schema
 }
 
-fn property(field: &Field, extensions: Option<&Parts>) -> Map<String, Value> {
-    let mut schema = data_type(&field.ty, !field.is_required());
+fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map<String, Value> {
+    let mut schema = data_type(&field.ty, !is_required);
     let mut set = |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
     if !field.description.is_empty() {
         set("description", Some(json!(field.description)));

@@ -1,6 +1,6 @@
 //! The contents of a feature file.
 
-use super::{Args, Spanned, Spans, StepDef, StepUse};
+use super::{ArgValue, Args, Spanned, Spans, StepDef, StepUse};
 use rowan::TextRange;
 use runi_model::contract::{Accept, Release};
 use runi_model::interval::IntervalUnit;
@@ -77,6 +77,7 @@ pub struct Scenario {
     pub timeout: Option<Spanned<Duration>>,
     /// `@resources(cpu=2, memory=4GiB)`.
     pub resources: Option<Spanned<Resources>>,
+    pub synthetic: Option<Synthetic>,
     pub goldens: Vec<Golden>,
     pub examples: Vec<Examples>,
 }
@@ -234,6 +235,14 @@ pub struct Window {
     pub range: TextRange,
 }
 
+/// `@synthetic(rows=100, seed=7)`, with the defaults of missing arguments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Synthetic {
+    pub rows: u64,
+    pub seed: u64,
+    pub range: TextRange,
+}
+
 /// `@golden(input="…", output="…")`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Golden {
@@ -249,6 +258,14 @@ pub struct Golden {
 impl Golden {
     /// The arguments that say how rows are compared.
     pub const MODES: [&'static str; 5] = ["order", "key", "columns", "ignore", "tolerance"];
+
+    /// The arguments `<source>=path`. One of the `sources` takes precedence over a setting with its name.
+    pub fn named_inputs<'a>(&'a self, sources: &'a [String]) -> impl Iterator<Item = (&'a Spanned<String>, &'a Spanned<ArgValue>)> {
+        self.args.items.iter().filter_map(|arg| Some((arg.name.as_ref()?, &arg.value))).filter(|(name, _)| {
+            let is_setting = (name.value == "before" || Self::MODES.contains(&name.value.as_str())) && !sources.contains(&name.value);
+            !is_setting && !matches!(name.value.as_str(), "input" | "output" | "of" | "sink")
+        })
+    }
 }
 
 /// An `Examples:` block: input tables, `become`, output tables.

@@ -10,10 +10,12 @@ use super::location::{check_writable, normalize_path};
 use super::scenario::{ScenarioChecker, View};
 use super::sinks::CheckedSinks;
 use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
+use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::names::{bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view};
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
-use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, QualityNode, Route, scheme};
+use runi_model::diagnostics::synth::NO_CONTRACT;
+use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, NodeKind, QualityNode, Route, SyntheticNode, scheme};
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, SqlErrorKind};
 use runi_model::types::DataType;
@@ -26,6 +28,7 @@ pub(crate) struct Extras {
     pub(crate) asserts: Vec<AssertNode>,
     pub(crate) alerts: Vec<AlertNode>,
     pub(crate) goldens: Vec<GoldenNode>,
+    pub(crate) synthetic: Option<SyntheticNode>,
 }
 
 /// Also reports what the rows of all outputs show.
@@ -36,6 +39,7 @@ pub(crate) fn check_extras(checker: &mut ScenarioChecker<'_, '_>, sinks: &mut Ch
         asserts: asserts(checker),
         alerts: scenario.alerts.iter().filter_map(|alert| self::alert(checker, alert)).collect(),
         goldens: scenario.goldens.iter().filter_map(|golden| self::golden(checker, golden, sinks)).collect(),
+        synthetic: synthetic(checker),
     };
     check_examples(checker, sinks);
     check_prose(checker, sinks);
@@ -112,6 +116,21 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &Alert) -> Option<AlertNo
     Some(AlertNode { on: alert.on.value, target, origin: checker.origin(alert.range) })
 }
 
+fn synthetic(checker: &ScenarioChecker<'_, '_>) -> Option<SyntheticNode> {
+    let (ctx, tag) = (checker.ctx, checker.scenario.synthetic.as_ref()?);
+    // Sources are the first nodes. One with an unknown contract is reported already.
+    for (source, node) in checker.scenario.sources.iter().zip(&checker.nodes) {
+        let is_read = matches!(&node.kind, NodeKind::Source(source) if !source.previous);
+        if is_read && !source.damaged && source.args.named("contract").is_none() {
+            let message = format!("`@synthetic` cannot generate rows for `{}`, because this source has no contract", node.name);
+            let problem = Diagnostic::new(&NO_CONTRACT, ctx.place(source.range), message)
+                .with_secondary(ctx.place(tag.range), "the rows are needed here");
+            ctx.emit(problem.with_help("add `contract=` to the source, or remove `@synthetic`"));
+        }
+    }
+    Some(SyntheticNode { rows: tag.rows, seed: tag.seed, origin: checker.origin(tag.range) })
+}
+
 fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut CheckedSinks) -> Option<GoldenNode> {
     let ctx = checker.ctx;
     let sources = checker.source_names();
@@ -125,12 +144,8 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
         };
         files.extend(source.map(|source| (source, input.clone())));
     }
-    for arg in &golden.args.items {
-        let Some(name) = &arg.name else { continue };
-        let is_setting = (name.value == "before" || Golden::MODES.contains(&name.value.as_str())) && !sources.contains(&name.value);
-        if !is_setting && !matches!(name.value.as_str(), "input" | "output" | "of" | "sink") {
-            files.push((name.clone(), Spanned::new(arg.value.value.as_str().to_owned(), arg.value.range)));
-        }
+    for (name, path) in golden.named_inputs(&sources) {
+        files.push((name.clone(), Spanned::new(path.value.as_str().to_owned(), path.range)));
     }
     let interval = of_tests(checker.scenario);
     let in_tests = |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
@@ -164,8 +179,11 @@ fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut Ch
             first.map_or_else(|| "invalid".to_owned(), |sink| sink.name.clone())
         }
     };
-    check_golden_leak(checker, golden, sinks, &sink, &inputs);
-    add_golden_rows(checker, sinks, &sink, &inputs, &output);
+    // Synthetic rows are made up, so their golden shows nothing about real ones.
+    if checker.scenario.synthetic.is_none() || !inputs.is_empty() {
+        check_golden_leak(checker, golden, sinks, &sink, &inputs);
+        add_golden_rows(checker, sinks, &sink, &inputs, &output);
+    }
     let mode = golden_mode::mode(checker, golden, sinks, &sink);
     let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
     let before_place = golden.args.named("before").map(|value| ctx.place(value.range));

@@ -158,6 +158,7 @@ pub fn build_pipelines(
             asserts: extras.asserts,
             alerts: extras.alerts,
             goldens: extras.goldens,
+            synthetic: extras.synthetic,
         });
     }
     pipelines

@@ -143,6 +143,10 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             Some(first) => cx.duplicate(tag.name_range, "`@resources`", first.range),
             None => scenario.resources = read::resources(cx, tag),
         },
+        "synthetic" => match &scenario.synthetic {
+            Some(first) => cx.duplicate(tag.name_range, "`@synthetic`", first.range),
+            None => scenario.synthetic = Some(read::synthetic(cx, tag)),
+        },
         "golden" => scenario.goldens.extend(read::golden(cx, tag)),
         _ if places.contains(&TagPlace::Above) => cx.misplaced(tag, "put it above the `Scenario:` or `Step:` that it describes"),
         _ => cx.misplaced(tag, "move it to a contract"),

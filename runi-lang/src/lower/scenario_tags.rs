@@ -5,7 +5,7 @@ use super::context::{Context, child, children, tokens};
 use super::contract::accept;
 use super::scenario::alias;
 use super::{legacy, sql, step};
-use crate::ast::{Alert, ArgValue, Args, Golden, Module, Quality, Sink, SinkRoute, Source, Spanned, StepBody, StepUse, Window};
+use crate::ast::{Alert, ArgValue, Args, Golden, Module, Quality, Sink, SinkRoute, Source, Spanned, StepBody, StepUse, Synthetic, Window};
 use crate::syntax::SyntaxKind;
 use crate::syntax::tags::TagPlace;
 use crate::syntax::text::unquote;
@@ -15,7 +15,7 @@ use runi_model::contract::Accept;
 use runi_model::diagnostics::nearest_word;
 use runi_model::diagnostics::syntax as codes;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{AlertEvent, Priority, Resources, Retry};
+use runi_model::ir::{AlertEvent, Priority, Resources, Retry, SyntheticNode};
 use runi_model::scalar::Duration;
 
 /// The contents of the tags above an item.
@@ -295,6 +295,19 @@ fn columns(value: &Spanned<ArgValue>) -> Vec<Spanned<String>> {
     let text = value.value.as_str();
     let inner = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(text);
     inner.split(',').map(|name| Spanned::new(unquote(name.trim()), value.range)).collect()
+}
+
+pub(super) fn synthetic(cx: &mut Context<'_>, tag: &TagNode) -> Synthetic {
+    cx.check_args(tag, 0, &["rows", "seed"]);
+    let rows = tag.args.named("rows").and_then(|value| {
+        let rows = value.value.as_str().parse::<u64>().ok().filter(|rows| (1..=SyntheticNode::MAX_ROWS).contains(rows));
+        if rows.is_none() {
+            cx.invalid(&text(value), "number of rows", &format!("write a whole number from 1 to {}", SyntheticNode::MAX_ROWS));
+        }
+        rows
+    });
+    let seed = tag.args.named("seed").and_then(|value| cx.number::<u64>(value, "seed"));
+    Synthetic { rows: rows.unwrap_or(SyntheticNode::DEFAULT_ROWS), seed: seed.map_or(0, |seed| seed.value), range: tag.range() }
 }
 
 pub(super) fn golden(cx: &mut Context<'_>, tag: &TagNode) -> Option<Golden> {

@@ -52,6 +52,7 @@ const TAGS: &[(&str, &[TagPlace], TagForm)] = &[
     ("timeout", &[TagPlace::Scenario], TagForm::Args),
     ("resources", &[TagPlace::Scenario, TagPlace::Step], TagForm::Args),
     ("window", &[TagPlace::Scenario], TagForm::Args),
+    ("synthetic", &[TagPlace::Scenario], TagForm::Args),
     ("golden", &[TagPlace::Scenario], TagForm::Args),
     ("when", &[TagPlace::Step], TagForm::Body),
     ("then", &[TagPlace::Step], TagForm::Body),

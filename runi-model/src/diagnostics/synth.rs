@@ -2,9 +2,11 @@
 
 codes! {
     /// No row was found that keeps all rules of a contract.
-    CONTRADICTION = "E1501", "rules-contradict", Error;
+    CONTRADICTION = "E1501", "no-row-found", Error;
     /// A key has fewer values than there are rows.
     TOO_FEW_VALUES = "E1502", "too-few-values", Error;
     TEXT_TOO_LONG = "E1503", "text-too-long-to-generate", Error;
     REFERENCE_CIRCLE = "E1504", "references-in-a-circle", Error;
+    /// A scenario has `@synthetic`, but a source has no contract.
+    NO_CONTRACT = "E1505", "synthetic-without-contract", Error;
 }

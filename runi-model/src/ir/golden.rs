@@ -1,6 +1,6 @@
-//! Goldens, and how they are compared with an output.
+//! Goldens, how they are compared with an output, and the synthetic rows that they may read.
 
-use super::Origin;
+use super::{Origin, Pipeline};
 use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,6 +30,29 @@ impl GoldenNode {
     /// The paths of all files that it names.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         self.inputs.iter().map(|(_, path)| path).chain(&self.before).chain([&self.output])
+    }
+}
+
+/// `@synthetic(rows=100, seed=7)`: the sources of a test read generated rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyntheticNode {
+    /// The number of valid rows of each source.
+    pub rows: u64,
+    pub seed: u64,
+    pub origin: Origin,
+}
+
+impl SyntheticNode {
+    pub const DEFAULT_ROWS: u64 = 100;
+    /// A test keeps its rows in memory.
+    pub const MAX_ROWS: u64 = 100_000;
+}
+
+impl Pipeline {
+    /// The rows that a golden reads in the place of files. A golden that names an input does not use them, because they would not fit it.
+    #[must_use]
+    pub fn synthetic_for(&self, golden: &GoldenNode) -> Option<&SyntheticNode> {
+        self.synthetic.as_ref().filter(|_| golden.inputs.is_empty())
     }
 }
 
@@ -104,7 +127,7 @@ impl FromStr for Tolerance {
             Some(percent) => number(percent).map(Self::Relative),
             None => number(text).map(Self::Absolute).or_else(|| text.parse().ok().map(Self::Time)),
         };
-        found.ok_or_else(|| format!("`{text}` is no tolerance"))
+        found.ok_or_else(|| format!("`{text}` is not a valid tolerance"))
     }
 }
 

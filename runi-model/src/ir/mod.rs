@@ -12,7 +12,7 @@ mod sink;
 mod table_name;
 mod write_mode;
 
-pub use golden::{GoldenMode, GoldenNode, METRICS, Tolerance};
+pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
 pub use location::{
     CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password,
     is_bucket, is_default_argument, path_in_place, scheme,
@@ -105,6 +105,8 @@ pub struct Pipeline {
     pub asserts: Vec<AssertNode>,
     pub alerts: Vec<AlertNode>,
     pub goldens: Vec<GoldenNode>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synthetic: Option<SyntheticNode>,
     /// The reference of the secret key for hashes and tokens; `None` when no mask needs one.
     pub mask_key: Option<String>,
     /// The reference of the secret key for `encrypt`; `None` when no mask needs one.
@@ -158,6 +160,7 @@ impl Pipeline {
             asserts: Vec::new(),
             alerts: Vec::new(),
             goldens: Vec::new(),
+            synthetic: None,
             mask_key: None,
             encryption_key: None,
             raw_quarantine: false,

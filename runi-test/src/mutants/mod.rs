@@ -191,6 +191,8 @@ fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases:
             Definition::Golden(pipeline, _) | Definition::ScenarioExample(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
+            // Its expectation follows from the contracts, so it would follow a real mistake in them.
+            Definition::Synthetic(..) => {}
             Definition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };
                 let sites = sites(&case.pipeline, &Source::Step(&test.path, step));

@@ -1,7 +1,7 @@
 //! Generates the values of one field, which keep all rules that are only about this field.
 
 use super::domain::{Domain, Pick};
-use super::judge::{Judge, replace, until_valid};
+use super::judge::{Judge, evaluate, replace, until_valid};
 use super::keys::Distinct;
 use super::like::{Hint, Learned};
 use super::numbers::Numbers;
@@ -10,6 +10,7 @@ use super::{Failure, Result};
 use arrow::array::{Array, ArrayRef, UInt64Array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::DataType;
+use runi_engine::sql::CompiledExpr;
 use std::sync::Arc;
 
 /// One value in this many is null, if the field allows it.
@@ -52,7 +53,11 @@ pub(super) struct Column {
     pub judge: Judge,
     /// Whether the values of the source need no check.
     pub is_exact: bool,
+    /// Expressions that change a value so that it keeps a rule.
+    pub mends: Vec<CompiledExpr>,
     pub nullable: bool,
+    /// Whether the field is a key by itself.
+    pub is_unique: bool,
     /// The valid boundary values.
     pub edges: ArrayRef,
     /// Set if the field tells the rows of a key apart.
@@ -119,7 +124,12 @@ impl Column {
             return self.pick(&cells.iter().map(pick).collect::<Vec<_>>());
         }
         let drawn = until_valid(cells, |cells, attempt| {
-            let values = self.draw(cells, attempt)?;
+            let mut values = self.draw(cells, attempt)?;
+            // A reference must keep the value of its target.
+            for expr in self.mends.iter().filter(|_| attempt % 2 == 1 && matches!(self.source, Source::Own(_))) {
+                let mended = evaluate(expr, &self.judge.batch(&[Arc::clone(&values)])?, &self.ty)?;
+                values = replace(values, &mended, |at| mended.is_valid(at).then_some(at))?;
+            }
             let valid = self.accepts(&values)?;
             Ok((vec![values], valid))
         })?;
@@ -140,6 +150,12 @@ impl Column {
                 (Some(Hint::Same(value)), _) => hash = derive(derive(!self.seed, value), attempt),
                 // Another attempt must not make null more frequent.
                 (None, _) if self.nullable && self.learned.is_none() && below(of_cell, NULLS) == 0 => return Pick::Null,
+                // Some rules need null in many fields at once. So in one draw, all of them prefer it equally.
+                (None, _)
+                    if self.nullable && cell.attempt >= 2 * USUAL_ATTEMPTS && below(of_cell, 10) < [0, 5, 9][cell.attempt as usize % 3] =>
+                {
+                    return Pick::Null;
+                }
                 _ => {}
             }
             match &self.source {

@@ -7,8 +7,8 @@ use super::scale::from_integers;
 use super::text::Texts;
 use super::{Failure, Result};
 use arrow::array::{
-    ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray, StringViewBuilder, StructArray, UInt64Array,
-    new_null_array,
+    ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray, StringViewBuilder, StructArray, UInt32Array,
+    UInt64Array, new_null_array,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::take;
@@ -17,8 +17,10 @@ use runi_model::contract::Field;
 use runi_model::types::DataType;
 use std::sync::Arc;
 
-/// The most items of a list or a map.
+/// The most items of a map, and of a list in addition to those that a rule demands.
 const MAX_ITEMS: u64 = 3;
+/// For this many texts at a time, a table of all texts pays.
+const MANY: usize = 1024;
 
 /// Which value a cell gets.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +42,8 @@ pub(super) enum Domain {
     Texts(Texts, Vec<String>),
     OneOf(ArrayRef),
     Bytes,
-    List(Box<Domain>),
+    /// With the smallest number of items.
+    List(Box<Domain>, u64),
     Struct(Vec<Domain>),
     Map(Box<Domain>, Box<Domain>),
 }
@@ -55,7 +58,7 @@ impl Domain {
             DataType::Enum(values) => Some(Self::OneOf(Arc::new(StringViewArray::from_iter_values(values)))),
             DataType::String => Texts::ways(&field, &[], locale).into_iter().next().map(|texts| Self::Texts(texts, Vec::new())),
             DataType::Binary => Some(Self::Bytes),
-            DataType::List(item) => Some(Self::List(Box::new(part(name, item)?))),
+            DataType::List(item) => Some(Self::List(Box::new(part(name, item)?), 0)),
             DataType::Struct(parts) => Some(Self::Struct(parts.iter().map(|(name, ty)| part(name, ty)).collect::<Result<_>>()?)),
             DataType::Map(key, value) => Some(Self::Map(Box::new(part("", key)?), Box::new(part(name, value)?))),
             DataType::Interval | DataType::Null | DataType::Unknown => None,
@@ -71,7 +74,7 @@ impl Domain {
             Self::Texts(texts, _) => texts.count(),
             Self::OneOf(values) => values.len() as u64,
             Self::Bytes => 1 << 62,
-            Self::List(part) | Self::Map(part, _) => part.count(),
+            Self::List(part, _) | Self::Map(part, _) => part.count(),
             Self::Struct(parts) => parts.iter().map(Self::count).max().unwrap_or(1),
         }
     }
@@ -83,8 +86,8 @@ impl Domain {
             Self::Texts(_, edges) => Arc::new(StringViewArray::from_iter_values(edges)),
             Self::OneOf(values) => Arc::clone(values),
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
-            // The hash 0 gives no items.
-            Self::List(_) | Self::Map(..) | Self::Struct(_) => self.values(&[Pick::Any(0)], ty, 0)?,
+            // The hash 0 gives the fewest items.
+            Self::List(..) | Self::Map(..) | Self::Struct(_) => self.values(&[Pick::Any(0)], ty, 0)?,
         })
     }
 
@@ -103,6 +106,14 @@ impl Domain {
                 from_integers(picks.iter().map(value), ty)?
             }
             (Self::Texts(texts, edges), _) => {
+                if picks.len() >= MANY
+                    && picks.iter().all(|pick| matches!(pick, Pick::Any(_) | Pick::Null))
+                    && let Some((table, position)) = texts.table()
+                {
+                    let positions: Vec<u32> =
+                        picks.iter().map(|pick| if let Pick::Any(hash) = pick { position(*hash) } else { 0 }).collect();
+                    return Ok(take(table, &UInt32Array::new(positions.into(), nulls().filter(|nulls| nulls.null_count() > 0)), None)?);
+                }
                 let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
                 for pick in picks {
                     match *pick {
@@ -141,20 +152,20 @@ impl Domain {
                 });
                 Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, nulls())?)
             }
-            (Self::List(item), ArrowType::List(field)) => {
-                let (offsets, items) = items(picks, MAX_ITEMS, |pick, at| item.part(pick, at));
+            (Self::List(item, least), ArrowType::List(field)) => {
+                let (offsets, items) = items(picks, (*least, MAX_ITEMS), |pick, at| item.part(pick, at));
                 Arc::new(ListArray::try_new(Arc::clone(field), offsets, item.values(&items, field.data_type(), seed)?, nulls())?)
             }
             (Self::Map(key, value), ArrowType::Map(field, _)) => {
                 let ArrowType::Struct(fields) = field.data_type() else { return Ok(new_null_array(ty, picks.len())) };
                 let most = MAX_ITEMS.min(key.count());
                 // The keys of one map follow each other, so they differ.
-                let (offsets, keys) = items(picks, most, |pick, at| match pick {
+                let (offsets, keys) = items(picks, (0, most), |pick, at| match pick {
                     Pick::Any(hash) => Pick::Nth((hash % 8 + at) % key.count()),
                     Pick::Unusual(hash) => Pick::Nth((hash % (1 << 24) + at) % key.count()),
                     other => other,
                 });
-                let (_, values) = items(picks, most, |pick, at| value.part(pick, at));
+                let (_, values) = items(picks, (0, most), |pick, at| value.part(pick, at));
                 let parts = [(key, keys), (value, values)].into_iter().zip(fields);
                 let columns = parts.map(|((domain, picks), field)| domain.values(&picks, field.data_type(), seed));
                 let entries: ArrayRef = Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, None)?);
@@ -176,11 +187,11 @@ impl Domain {
 }
 
 /// The items of lists or maps, and where those of each begin.
-fn items(picks: &[Pick], most: u64, item: impl Fn(Pick, u64) -> Pick) -> (OffsetBuffer<i32>, Vec<Pick>) {
+fn items(picks: &[Pick], (least, more): (u64, u64), item: impl Fn(Pick, u64) -> Pick) -> (OffsetBuffer<i32>, Vec<Pick>) {
     let length = |pick: &Pick| match *pick {
         Pick::Null | Pick::Number(_) => 0,
-        Pick::Any(hash) | Pick::Unusual(hash) => below(hash, most + 1),
-        Pick::Nth(_) => 1,
+        Pick::Any(hash) | Pick::Unusual(hash) => least + below(hash, more + 1),
+        Pick::Nth(_) => least.max(1),
     };
     let item = &item;
     let items = picks.iter().flat_map(|pick| (0..length(pick)).map(move |at| item(*pick, at))).collect();

@@ -2,11 +2,14 @@
 //!
 //! These are only hints: the engine judges each row. A part of a rule that is not understood here is left to chance.
 
+use super::forms::{arguments, escaped_text, in_seconds, mended, parse};
 use runi_model::contract::Contract;
-use sqlparser::ast::{BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
+use sqlparser::ast::{BinaryOperator, CaseWhen, Expr, UnaryOperator};
 use sqlparser::dialect::GenericDialect;
-use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, Tokenizer};
+
+/// How many branches of a `case` are solved. Each repeats the conditions of the earlier ones.
+const MAX_BRANCHES: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Test {
@@ -18,6 +21,10 @@ pub(super) enum Test {
     More,
     /// The operand is a regular expression, and not SQL.
     Matches,
+    /// A list has at least as many items as the operand says.
+    Items,
+    /// The operand depends on the field itself. It is a similar value that keeps the rule, or null if the value keeps it already.
+    Mend,
 }
 
 impl Test {
@@ -28,7 +35,7 @@ impl Test {
             Self::AtMost => Self::AtLeast,
             Self::AtLeast => Self::AtMost,
             Self::More => Self::Less,
-            Self::Equal | Self::Matches => self,
+            Self::Equal | Self::Matches | Self::Items | Self::Mend => self,
         }
     }
 
@@ -39,7 +46,7 @@ impl Test {
             Self::AtMost => (lo, hi.min(operand)),
             Self::AtLeast => (lo.max(operand), hi),
             Self::More => (lo.max(operand.saturating_add(1)), hi),
-            Self::Equal | Self::Matches => (lo, hi),
+            Self::Equal | Self::Matches | Self::Items | Self::Mend => (lo, hi),
         }
     }
 }
@@ -68,8 +75,8 @@ pub(super) fn fields_in(sql: &str, contract: &Contract) -> Vec<usize> {
 
 /// The comparisons of a rule. Each has a fact for each field that it can be solved for, the best first.
 pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<Fact>> {
-    let mut finder = Finder { contract, found: Vec::new() };
-    if let Ok(expr) = Parser::new(&GenericDialect).try_with_sql(sql).and_then(|mut parser| parser.parse_expr()) {
+    let mut finder = Finder { contract, guards: Vec::new(), found: Vec::new() };
+    if let Some(expr) = parse(sql) {
         finder.visit(&expr, true, false);
     }
     finder.found
@@ -77,13 +84,33 @@ pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<Fact>> {
 
 struct Finder<'a> {
     contract: &'a Contract,
+    /// The conditions under which a `case` gets to the current expression.
+    guards: Vec<String>,
     found: Vec<Vec<Fact>>,
 }
 
 impl Finder<'_> {
     /// `holds` is the result that the expression should have.
     fn visit(&mut self, expr: &Expr, holds: bool, optional: bool) {
+        if holds && let Some(fact) = self.mend(expr) {
+            self.found.push(vec![fact]);
+        }
         match expr {
+            Expr::Case { operand, conditions, else_result, .. } => {
+                let outer = self.guards.len();
+                for CaseWhen { condition, result } in conditions.iter().take(MAX_BRANCHES) {
+                    let test = operand.as_ref().map_or_else(|| condition.to_string(), |operand| format!("({operand}) = ({condition})"));
+                    self.guards.push(format!("({test})"));
+                    self.visit(result, holds, true);
+                    self.guards.pop();
+                    self.guards.push(format!("(({test}) is not true)"));
+                }
+                if let Some(result) = else_result {
+                    self.visit(result, holds, true);
+                }
+                self.guards.truncate(outer);
+            }
+            Expr::IsNotDistinctFrom(left, right) if holds => self.compare(left, Test::Equal, right, optional),
             Expr::Nested(inner) | Expr::IsTrue(inner) => self.visit(inner, holds, optional),
             Expr::UnaryOp { op: UnaryOperator::Not, expr: inner } | Expr::IsFalse(inner) => self.visit(inner, !holds, optional),
             Expr::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
@@ -129,6 +156,15 @@ impl Finder<'_> {
         }
     }
 
+    /// How a field can be changed so that a condition holds.
+    fn mend(&self, condition: &Expr) -> Option<Fact> {
+        let (side, sql) = mended(condition)?;
+        let (field, guards) = (self.field(side)?, self.guards.iter().map(String::as_str));
+        let sql = format!("case when {} then {sql} end", guards.chain([&*format!("not ({condition})")]).collect::<Vec<_>>().join(" and "));
+        let needs = fields_in(&sql, self.contract).into_iter().filter(|at| *at != field).collect();
+        Some(Fact { field, test: Test::Mend, operands: vec![sql], needs, optional: true })
+    }
+
     fn add_pattern(&mut self, side: &Expr, pattern: String, optional: bool) {
         if let Some(fact) = self.fact(side, Test::Matches, Vec::new(), optional) {
             self.found.push(vec![Fact { operands: vec![pattern], ..fact }]);
@@ -143,9 +179,16 @@ impl Finder<'_> {
             let repeats = match test {
                 Test::Less | Test::AtMost => format!("0,{}", test.narrow((0, length), length).1),
                 Test::More | Test::AtLeast => format!("{},", test.narrow((0, length), length).0),
-                Test::Equal | Test::Matches => length.to_string(),
+                Test::Equal | Test::Matches | Test::Items | Test::Mend => length.to_string(),
             };
             self.add_pattern(field, format!("[a-z]{{{repeats}}}"), optional);
+        }
+        if let ([field], Test::Equal | Test::AtLeast | Test::More) =
+            (&[arguments(left, "array_length"), arguments(left, "cardinality")].concat()[..], test)
+            && let Ok(items) = right_sql.parse::<u16>()
+        {
+            let least = u32::from(items) + u32::from(test == Test::More);
+            self.found.extend(self.fact(field, Test::Items, vec![least.to_string()], optional).map(|fact| vec![fact]));
         }
         let mut facts = Vec::new();
         if let ([inner], Test::Less | Test::AtMost) = (&arguments(left, "abs")[..], test) {
@@ -161,7 +204,7 @@ impl Finder<'_> {
         self.found.push(facts);
     }
 
-    /// Adds a fact for each field that is a term of the sum `side`, by moving the other terms to the `other` side.
+    /// Adds a fact for each field that is an operand in `side`, by moving the rest to the `other` side.
     fn solve(&self, side: &Expr, test: Test, other: String, optional: bool, facts: &mut Vec<Fact>) {
         match side {
             Expr::Nested(inner) => self.solve(inner, test, other, optional, facts),
@@ -173,7 +216,22 @@ impl Finder<'_> {
                 self.solve(left, test, format!("({right}) + ({other})"), optional, facts);
                 self.solve(right, test.mirrored(), format!("({left}) - ({other})"), optional, facts);
             }
-            _ => facts.extend(self.fact(side, test, vec![other], optional)),
+            // A negative factor would turn any other comparison around.
+            Expr::BinaryOp { left, op: BinaryOperator::Multiply, right } if test == Test::Equal => {
+                self.solve(left, test, format!("cast({other} as double) / nullif({right}, 0)"), optional, facts);
+                self.solve(right, test, format!("cast({other} as double) / nullif({left}, 0)"), optional, facts);
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::Divide, right } if test == Test::Equal => {
+                self.solve(left, test, format!("({other}) * ({right})"), optional, facts);
+            }
+            Expr::UnaryOp { op: UnaryOperator::Minus, expr } => self.solve(expr, test.mirrored(), format!("-({other})"), optional, facts),
+            _ => match in_seconds(side) {
+                Some(span @ Expr::BinaryOp { op: BinaryOperator::Minus, .. }) => {
+                    self.solve(span, test, format!("to_timestamp({other}) - to_timestamp(0)"), optional, facts);
+                }
+                Some(time) => self.solve(time, test, format!("to_timestamp({other})"), optional, facts),
+                None => facts.extend(self.fact(side, test, vec![other], optional)),
+            },
         }
     }
 
@@ -184,20 +242,10 @@ impl Finder<'_> {
 
     fn fact(&self, side: &Expr, test: Test, operands: Vec<String>, optional: bool) -> Option<Fact> {
         let field = self.field(side)?;
+        let guarded =
+            |sql: String| if self.guards.is_empty() { sql } else { format!("case when {} then {sql} end", self.guards.join(" and ")) };
+        let operands: Vec<String> = operands.into_iter().map(guarded).collect();
         let needs = fields_in(&operands.join(", "), self.contract);
         (!needs.contains(&field)).then_some(Fact { field, test, operands, needs, optional })
     }
-}
-
-/// The arguments of a call of `function`. Any other expression has none.
-fn arguments<'a>(expr: &'a Expr, function: &str) -> Vec<&'a Expr> {
-    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = expr else { return Vec::new() };
-    let all = list.args.iter().filter(|_| name.to_string().eq_ignore_ascii_case(function));
-    all.filter_map(|argument| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(inner)) = argument { Some(inner) } else { None }).collect()
-}
-
-/// A text constant, as a regular expression.
-fn escaped_text(expr: &Expr) -> Option<String> {
-    let Expr::Value(value) = expr else { return None };
-    if let Value::SingleQuotedString(text) = &value.value { Some(regex_syntax::escape(text)) } else { None }
 }

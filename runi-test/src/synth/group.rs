@@ -2,17 +2,21 @@
 
 use super::column::{Cell, Column, Source};
 use super::facts::{Fact, Test, comparisons, fields_in};
+use super::forms::{keeps_apart, parse};
 use super::judge::{Drawn, Judge, evaluate, replace, until_valid};
 use super::random::{below, derive};
 use super::scale::{from_integers, to_integers};
 use super::{Failure, Result};
 use arrow::array::{Array, ArrayRef};
+use arrow::datatypes::DataType;
 use runi_engine::sql::{CompiledExpr, RunClock};
 use runi_model::contract::Contract;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// For this many draws, a field keeps its boundary value while the others look for values that go with it.
 const EDGE_DRAWS: u64 = 32;
+/// An equation can be solved for each of its fields, but often only one of them gets a valid value. After a few draws, they take turns.
+const PLANS: usize = 4;
 
 pub(super) struct Group {
     /// The positions in the contract, in ascending order.
@@ -20,8 +24,10 @@ pub(super) struct Group {
     columns: Vec<Arc<Column>>,
     /// `None` for a field that is alone.
     judge: Option<Judge>,
-    /// Each comes after those that it needs.
-    computed: Vec<Computed>,
+    /// The fields of the group and their rules.
+    part: Contract,
+    /// The ways to compute fields. In each, a field comes after those that it needs.
+    plans: [OnceLock<Vec<Computed>>; PLANS],
 }
 
 /// A column of the group, and the comparisons that it is made to keep.
@@ -42,7 +48,7 @@ impl Group {
         }
         let group = |fields: Vec<usize>| {
             let columns = fields.iter().map(|at| Arc::clone(&columns[*at])).collect();
-            let mut group = Self { fields, columns, judge: None, computed: Vec::new() };
+            let mut group = Self { fields, columns, judge: None, part: Contract::new(""), plans: Default::default() };
             if group.fields.len() > 1 {
                 let rules = contract.rules.iter().zip(&of_rules).filter(|(_, used)| used.iter().any(|at| group.fields.contains(at)));
                 let part = Contract {
@@ -50,13 +56,22 @@ impl Group {
                     rules: rules.map(|(rule, _)| rule.clone()).collect(),
                     ..Contract::new("")
                 };
-                let judge = Judge::new(part.fields.clone(), part.rules.clone(), clock)?;
-                group.computed = computed(&part, &group.columns, &judge);
-                group.judge = Some(judge);
+                group.judge = Some(Judge::new(part.fields.clone(), part.rules.clone(), clock)?);
+                group.part = part;
             }
             Ok(group)
         };
         sets.into_iter().map(group).collect()
+    }
+
+    fn plan(&self, judge: &Judge, number: usize) -> &[Computed] {
+        self.plans[number].get_or_init(|| computed(&self.part, &self.columns, judge, number))
+    }
+
+    /// The positions of the keys that are computed from other keys.
+    pub(super) fn computed_keys(&self) -> impl Iterator<Item = usize> {
+        let computed = self.judge.iter().flat_map(|judge| self.plan(judge, 0));
+        computed.filter(|one| self.columns[one.column].distinct.is_some()).map(|one| self.fields[one.column])
     }
 
     pub(super) fn values(&self, rows: &[u64]) -> Result<Vec<ArrayRef>> {
@@ -85,15 +100,16 @@ impl Group {
             column.values(&rows.iter().map(cell).collect::<Vec<_>>())
         };
         let mut columns = self.columns.iter().zip(1..).map(column).collect::<Result<Vec<_>>>()?;
-        for computed in &self.computed {
-            let (column, batch) = (&self.columns[computed.column], judge.batch(&columns)?);
+        for computed in self.plan(judge, (draw as usize).saturating_sub(PLANS) % PLANS) {
+            let column = &self.columns[computed.column];
             let hash = |at: usize| derive(derive(!column.seed, rows[at]), attempt);
             let mut values = Arc::clone(&columns[computed.column]);
             let mut spans = vec![(i128::MIN, i128::MAX); rows.len()];
             for ((fact, expr), number) in computed.facts.iter().zip(2..).filter(|((fact, _), _)| !fact.optional || attempt % 2 == 1) {
                 let applies = |at: usize| !fact.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0;
-                let operands = evaluate(expr, &batch, &column.ty)?;
-                if fact.test == Test::Equal {
+                columns[computed.column] = Arc::clone(&values);
+                let operands = evaluate(expr, &judge.batch(&columns)?, &column.ty)?;
+                if matches!(fact.test, Test::Equal | Test::Mend) {
                     let from = |at: usize| (applies(at) && operands.is_valid(at) && values.is_valid(at)).then_some(at);
                     values = replace(Arc::clone(&values), &operands, from)?;
                     continue;
@@ -117,17 +133,27 @@ impl Group {
     }
 }
 
-/// Chooses the field of each comparison that is computed. It is no key, and does not need itself.
-fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge) -> Vec<Computed> {
+/// Chooses the field of each comparison that is computed. It does not need itself. Each `plan` prefers other fields.
+fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge, plan: usize) -> Vec<Computed> {
     let mut all: Vec<Vec<Fact>> = contract.rules.iter().flat_map(|rule| comparisons(&rule.sql, contract)).collect();
-    // An equation is the least likely to hold by chance, so it chooses first.
-    all.sort_by_key(|sides| sides.first().map(|fact| (fact.optional, fact.test != Test::Equal)));
+    // Keys are only unique if all plans compute them in the same way, so they choose first. Then comes an equation, which is the least
+    // likely to hold by chance.
+    let has_key = |sides: &[Fact]| sides.iter().any(|fact| is_key_of_key(fact, columns));
+    all.sort_by_key(|sides| sides.first().map(|fact| (!has_key(sides), fact.optional, fact.test != Test::Equal, fact.test == Test::Mend)));
     let mut waiting: Vec<Computed> = (0..columns.len()).map(|column| Computed { column, facts: Vec::new() }).collect();
-    for sides in all {
+    for mut sides in all {
+        let turn = if has_key(&sides) { 0 } else { plan % sides.len().max(1) };
+        sides.rotate_left(turn);
         let chosen = sides.into_iter().find_map(|fact| {
             let column = &columns[fact.field];
-            let is_free = !column.is_pinned && column.distinct.is_none() && matches!(column.source, Source::Own(_));
-            let fits = fact.test == Test::Equal || fact.test != Test::Matches && column.numbers().is_some();
+            let is_free = !column.is_pinned
+                && (column.distinct.is_none() || is_key_of_key(&fact, columns))
+                && matches!(column.source, Source::Own(_));
+            let fits = match fact.test {
+                Test::Equal | Test::Mend => true,
+                Test::Matches | Test::Items => false,
+                Test::Less | Test::AtMost | Test::AtLeast | Test::More => column.numbers().is_some(),
+            };
             // The values of a column are already among those of a list that it must be in.
             let is_kept = !fact.optional && fact.operands.len() > 1;
             let expr = judge.compile(fact.operands.first().filter(|_| is_free && fits && !is_kept && !needs_itself(&fact, &waiting))?)?;
@@ -146,6 +172,14 @@ fn computed(contract: &Contract, columns: &[Arc<Column>], judge: &Judge) -> Vec<
         ordered.push(waiting.remove(at));
     }
     ordered
+}
+
+/// Whether an equation makes a key follow another one, which has a value in each row. The first is then unique because the second is.
+fn is_key_of_key(fact: &Fact, columns: &[Arc<Column>]) -> bool {
+    let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else { return false };
+    let is_key = |at: usize| columns[at].is_unique && (columns[at].ty.is_integer() || columns[at].ty == DataType::Utf8View);
+    let is_equation = fact.test == Test::Equal && !fact.optional;
+    is_equation && is_key(fact.field) && is_key(*source) && !columns[*source].nullable && parse(sql).is_some_and(|expr| keeps_apart(&expr))
 }
 
 /// `computed` has an entry for each column.

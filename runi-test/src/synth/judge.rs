@@ -84,13 +84,15 @@ pub(super) fn until_valid<T: Copy>(
     items: &[T],
     draw: impl Fn(&[T], u64) -> Result<Drawn>,
 ) -> Result<std::result::Result<Vec<ArrayRef>, T>> {
-    let mut waiting: Vec<(usize, T)> = items.iter().copied().enumerate().collect();
+    let first = draw(items, 0)?;
+    if !first.1.contains(&false) {
+        return Ok(Ok(first.0));
+    }
+    let (mut first, mut waiting) = (Some(first), items.iter().copied().enumerate().collect::<Vec<(usize, T)>>());
     let (mut draws, mut found) = (Vec::<Vec<ArrayRef>>::new(), vec![(0, 0); items.len()]);
     for attempt in 0..MAX_ATTEMPTS {
-        let (columns, valid) = draw(&waiting.iter().map(|(_, item)| *item).collect::<Vec<_>>(), attempt)?;
-        if attempt == 0 && !valid.contains(&false) {
-            return Ok(Ok(columns));
-        }
+        let (columns, valid) =
+            first.take().map_or_else(|| draw(&waiting.iter().map(|(_, item)| *item).collect::<Vec<_>>(), attempt), Ok)?;
         for (row, (at, _)) in waiting.iter().enumerate().filter(|(row, _)| valid[*row]) {
             found[*at] = (draws.len(), row);
         }

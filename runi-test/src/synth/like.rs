@@ -84,8 +84,9 @@ impl Profile {
         sensitive.extend(contract.references.iter().map(|reference| &reference.column).filter(inherits).cloned());
         let is_secret =
             |field: &Field| sensitive.contains(&field.name) || contract.unique_columns().any(|key| *key == [field.name.as_str()]);
-        // The contract itself lists the values of a boolean or an enum, and there are no others to use.
-        let is_avoided = |field: &Field| is_secret(field) && !matches!(field.ty, DataType::Boolean | DataType::Enum(_));
+        // A boolean or an enum has no other values to use, and their frequencies are the secret. So nothing is learned from such a field.
+        let is_ignored = |field: &Field| is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_));
+        let is_avoided = |field: &Field| is_secret(field) && !is_ignored(field);
         let mut real = vec![HashSet::new(); contract.fields.len()];
         let mut sample = Sample { batches: Vec::new(), rows: 0, one_in: 1, seen: 0 };
         let mut malformed = 0;
@@ -108,7 +109,7 @@ impl Profile {
         }
         let sample = concat_batches(&contract_schema(contract), &sample.batches).map_err(super::engine_error)?;
         let mut fields: Vec<FieldProfile> = Vec::new();
-        for ((field, values), real) in contract.fields.iter().zip(sample.columns()).zip(real) {
+        for ((field, values), real) in contract.fields.iter().zip(sample.columns()).zip(real).filter(|((field, _), _)| !is_ignored(field)) {
             let mut profile = FieldProfile::new(field, values, is_secret(field), real)?;
             let earlier = fields.iter().enumerate().rev().take(NEIGHBOURS).map(|(at, other)| (at, profile.shared_information(other)));
             profile.follows = earlier.filter(|(_, shared)| *shared > 0.0).max_by(|one, other| one.1.total_cmp(&other.1)).map(|(at, _)| at);
@@ -241,7 +242,6 @@ impl FieldProfile {
                         let last = (before + equal.len() + FREQUENT).min(present.len()) - 1;
                         Hint::Between((present[before.saturating_sub(FREQUENT)], present[last]))
                     }
-                    DataType::Boolean | DataType::Enum(_) if is_secret => Hint::Fresh,
                     DataType::Boolean | DataType::Enum(_) => Hint::Copy(*row),
                     ty if ty.is_ordered() => Hint::Copy(*row),
                     _ if equal.len() < FREQUENT => Hint::Fresh,

@@ -6,7 +6,7 @@
 //! ```text
 //! plan        chooses the values of each field: numbers, text, domain
 //! column      draws the values of one field; keys makes them unique, like makes them resemble real ones
-//! group       makes fields keep the rules that connect them, with the comparisons that facts finds
+//! group       makes fields keep the rules that connect them, with the comparisons that facts and forms find
 //! judge       lets the engine check each value, and draws again
 //! violations  breaks one rule at a time
 //! problems    explains why there are no rows
@@ -16,6 +16,7 @@ mod column;
 mod domain;
 mod facts;
 mod formats;
+mod forms;
 mod group;
 mod judge;
 mod keys;

@@ -132,9 +132,9 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// The number of characters of the shortest text that matches.
-    pub(super) fn shortest(pattern: &str) -> usize {
-        regex_syntax::parse(pattern).map_or(0, |hir| Node::new(&hir).lengths.0)
+    /// The lengths of the shortest and the longest text that matches.
+    pub(super) fn lengths(pattern: &str) -> Lengths {
+        regex_syntax::parse(pattern).map_or((0, usize::MAX), |hir| Node::new(&hir).lengths)
     }
 
     /// `None` if no text was found.
@@ -216,14 +216,14 @@ impl Pattern {
 
     /// The first characters are the digits of `number`. When no number could have more digits, the others follow from its hash.
     fn write(&self, shape: &Shape, number: u64, out: &mut String) {
-        let (mut rest, mut room) = (number, MAX_COUNT);
+        let (mut rest, mut texts) = (number, 1_u64);
         for (at, set) in shape.iter().enumerate() {
             let size = set.len() as u64;
             let digit = if size == 1 {
                 0
-            } else if room > 1 {
+            } else if texts < MAX_COUNT {
                 let digit = rest % size;
-                (rest, room) = (rest / size, room.div_ceil(size));
+                (rest, texts) = (rest / size, texts.saturating_mul(size));
                 digit
             } else {
                 below(derive(number, at as u64), size)

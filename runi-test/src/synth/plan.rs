@@ -77,13 +77,20 @@ impl Planner<'_> {
         let ty = to_arrow(&field.ty);
         let is_target = |reference: &Reference| reference.contract == contract.name && reference.target == field.name;
         let learned = self.options.like.get(&contract.name).and_then(|profile| profile.field(&field.name, self.options.seed));
+        let is_exact = rules.is_empty() && field.ty.is_ordered() && learned.is_none();
+        let mends = rules.iter().flat_map(|rule| comparisons(&rule.sql, contract)).flatten().filter(|fact| fact.test == Test::Mend);
+        let mends: Vec<String> = mends.flat_map(|fact| fact.operands).collect();
+        let judge = Judge::new(vec![field.clone()], rules, self.clock())?;
+        let is_unique = contract.unique_columns().any(|key| *key == [field.name.as_str()]);
         let mut column = Column {
             contract: contract.name.clone(),
             name: field.name.clone(),
             seed: of_text(of_text(self.options.seed, &contract.name), &field.name),
             source: Source::Own(Domain::Bytes),
-            is_exact: rules.is_empty() && field.ty.is_ordered() && learned.is_none(),
-            judge: Judge::new(vec![field.clone()], rules, self.clock())?,
+            is_exact,
+            mends: mends.iter().filter_map(|sql| judge.compile(sql)).collect(),
+            judge,
+            is_unique,
             nullable: false,
             edges: new_empty_array(&ty),
             distinct: None,
@@ -94,7 +101,6 @@ impl Planner<'_> {
         let null = new_null_array(&column.ty, 1);
         column.nullable = column.accepts(&null)? == [true];
         let is_in_key = contract.unique_columns().any(|key| key.contains(&field.name));
-        let is_unique = contract.unique_columns().any(|key| *key == [field.name.as_str()]);
         let mut references = contract.references.iter().filter(|reference| reference.column == field.name);
         let mut edges = if let Some(reference) = references.next() {
             column.source = self.reference(contract, reference, rows, is_in_key, path)?;
@@ -129,7 +135,9 @@ impl Planner<'_> {
         let contract = explicit(self.entry(&reference.contract)?);
         let field = contract.field(&reference.target);
         let field = field.ok_or_else(|| Failure::internal(format!("`{}` has no field `{}`", contract.name, reference.target)))?;
-        let known = if contract.name == from.name { Some(rows) } else { self.options.rows_of.get(&contract.name).copied() };
+        let given = self.options.rows_of.get(&contract.name).copied();
+        let known =
+            if contract.name == from.name { Some(given.filter(|_| !is_in_key).map_or(rows, |given| given.min(rows))) } else { given };
         let usual = known.unwrap_or(rows.min(DEFAULT_TARGET_ROWS)).max(1);
         let mut most = if is_in_key && known.is_none() { rows } else { usual };
         let path = [path, &[(from.name.as_str(), reference)]].concat();
@@ -177,9 +185,13 @@ impl Planner<'_> {
             return Numbers::new(field, limits)?.map(|numbers| Domain::Numbers(Box::new(numbers))).ok_or_else(|| column.stuck(0));
         }
         if field.ty != DataType::String {
-            return Domain::of_type(&field.name, &field.ty, self.options.locale);
+            let least = facts.iter().filter(|fact| fact.test == Test::Items).filter_map(|fact| fact.operands.first()?.parse().ok()).max();
+            return Ok(match Domain::of_type(&field.name, &field.ty, self.options.locale)? {
+                Domain::List(item, _) => Domain::List(item, least.unwrap_or(0)),
+                other => other,
+            });
         }
-        let of_pattern = field.rules.matches.as_ref().map_or(0, |(pattern, _)| Pattern::shortest(pattern));
+        let of_pattern = field.rules.matches.as_ref().map_or(0, |(pattern, _)| Pattern::lengths(pattern).0);
         for (tag, shortest) in [("matches", of_pattern), ("length", lengths(field).0)] {
             if shortest > MAX_LENGTH {
                 return Err(problems::too_long(self.entry(&contract.name)?, &field.name, tag, shortest));

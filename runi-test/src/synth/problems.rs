@@ -135,6 +135,7 @@ pub(super) fn contradiction(planner: &Planner<'_>, name: &str, fields: &[String]
     for rule in needed.iter().skip(1) {
         diagnostic = diagnostic.with_secondary(rule.place(entry), "and this one");
     }
+    diagnostic.notes.push("this is the result of a search, and not a proof that the rules contradict each other".to_owned());
     if planner.options.like.contains_key(name) {
         diagnostic.notes.push("sensitive and unique fields cannot have the values that they have in the file of `--like`".to_owned());
     }
@@ -154,7 +155,7 @@ pub(super) fn contradiction(planner: &Planner<'_>, name: &str, fields: &[String]
         }
         Some(target) => format!("change a rule; if only later rows of `{target}` fit, allow more of them with `--rows-of {target}=N`"),
         None if fields.len() > 1 && fields.iter().any(is_key) => {
-            "change a rule; a key or a unique field is never computed from other fields, so give it a `@range` that fits them".to_owned()
+            "change a rule; a key is never computed, except from another key and constants, so give it a `@range` that fits the other fields".to_owned()
         }
         None => {
             "change a rule; if valid rows are only rare, narrow the fields, or write a comparison such as `total = net + tax`".to_owned()

@@ -5,11 +5,18 @@ use super::locale::{Locale, ascii};
 use super::meaning::{self, Meaning};
 use super::pattern::{Lengths, Pattern};
 use super::random::{derive, index, shuffle};
+use arrow::array::StringViewArray;
 use arrow::datatypes::DataType;
 use runi_engine::rules::{Bounds, COUNTRIES};
 use runi_model::contract::Field;
 use std::collections::HashSet;
 use std::fmt::Write;
+use std::sync::OnceLock;
+
+/// The most texts in a table. They should fit into the cache.
+const MAX_TABLE: u64 = 1 << 14;
+/// How many patterns of a field are combined with each other.
+const MAX_COMBINED: usize = 4;
 
 const ADJECTIVES: &str = "red,blue,green,small,large,quick,quiet,bright,early,late,new,plain,round,soft,solid,warm";
 const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
@@ -24,6 +31,8 @@ enum Kind {
         lists: Vec<Vec<String>>,
         separator: Option<&'static str>,
         end: &'static str,
+        /// All combinations, once many texts were needed.
+        table: OnceLock<StringViewArray>,
     },
 }
 
@@ -39,6 +48,15 @@ impl Texts {
         };
         let own = field.rules.matches.iter().map(|(pattern, _)| pattern).chain(patterns);
         ways.extend(own.clone().filter_map(|source| pattern(source, lengths, check)));
+        if own.clone().nth(1).is_some() {
+            // One pattern may have the start, another one the end, and a third one the length.
+            let common =
+                own.clone().map(|source| Pattern::lengths(source)).fold(lengths, |(lo, hi), (least, most)| (lo.max(least), hi.min(most)));
+            let few = own.clone().take(MAX_COMBINED);
+            let pairs =
+                few.clone().flat_map(|start| few.clone().filter(move |end| *end != start).map(move |end| format!("({start})({end})")));
+            ways.extend(few.clone().cloned().chain(pairs).filter_map(|source| pattern(&source, common, check)));
+        }
         if format == Some("iban") {
             // A pattern such as `CH.*` names only the country.
             let named = COUNTRIES.iter().filter(|country| own.clone().any(|source| source.contains(**country)));
@@ -64,13 +82,9 @@ impl Texts {
         let mut out = String::with_capacity(40);
         match &self.0 {
             Kind::Pattern(pattern) => pattern.nth(number, seed, &mut out),
-            Kind::Words { lists, separator, end } => {
+            Kind::Words { lists, separator, end, .. } => {
                 let count = combinations(lists);
-                let mut rest = shuffle(number, count, seed) as usize;
-                for list in lists {
-                    out.extend(list.get(rest % list.len()).map(String::as_str));
-                    rest /= list.len();
-                }
+                out.extend(combination(lists, shuffle(number, count, seed)));
                 if let Some(separator) = separator.filter(|_| number >= count) {
                     let _ = write!(out, "{separator}{}", number / count + 1);
                 }
@@ -91,6 +105,17 @@ impl Texts {
                 out.push_str(end);
             }
         }
+    }
+
+    /// If there are few texts: all of them, and the position of the one that [`Texts::any`] writes for a hash. Rows can share their bytes.
+    pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
+        let Kind::Words { lists, end, table, .. } = &self.0 else { return None };
+        let count = Some(combinations(lists)).filter(|count| *count <= MAX_TABLE)?;
+        let text = |number: u64| combination(lists, number).chain([*end]).collect::<String>();
+        let choices: Vec<(u64, usize)> = (0..).zip(lists.iter().map(Vec::len)).filter(|(_, words)| *words > 1).collect();
+        let position =
+            move |hash| choices.iter().rev().fold(0, |later, (at, words)| later * words + index(derive(hash, *at), *words)) as u32;
+        Some((table.get_or_init(|| StringViewArray::from_iter_values((0..count).map(text))), position))
     }
 
     /// The shortest and the longest text.
@@ -115,6 +140,15 @@ fn combinations(lists: &[Vec<String>]) -> u64 {
     lists.iter().map(|list| list.len() as u64).product()
 }
 
+/// The words that the digits of `number` select.
+fn combination(lists: &[Vec<String>], number: u64) -> impl Iterator<Item = &str> {
+    lists.iter().scan(number as usize, |rest, list| {
+        let word = list.get(rest.checked_rem(list.len())?)?;
+        *rest /= list.len();
+        Some(word.as_str())
+    })
+}
+
 fn pattern(source: &str, lengths: Lengths, check: Option<CheckDigits>) -> Option<Texts> {
     Pattern::new(source, lengths, check).map(|pattern| Texts(Kind::Pattern(pattern)))
 }
@@ -124,7 +158,7 @@ fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'st
         let mut seen = HashSet::new();
         list.retain(|word| seen.insert(word.clone()));
     }
-    Texts(Kind::Words { lists, separator, end })
+    Texts(Kind::Words { lists, separator, end, table: OnceLock::new() })
 }
 
 fn list(words: &str) -> Vec<String> {

@@ -108,9 +108,11 @@ impl Generator<'_> {
         for (at, column) in changed {
             columns[at] = Arc::new(column);
         }
-        let groups = Group::all(&contract, &columns, self.planner.clock());
-        let Some(batch) = if_possible(groups.and_then(|groups| assemble(&groups, &self.schema, &[row])))? else { return Ok(None) };
-        Ok((judge.broken(batch.columns())? == [broken]).then_some(batch))
+        let Some(groups) = if_possible(Group::all(&contract, &columns, self.planner.clock()))? else { return Ok(None) };
+        let Some(batch) = if_possible(assemble(&groups, &self.schema, &[row]))? else { return Ok(None) };
+        // A key that is computed in the valid rows, but not in this one, could repeat any of them.
+        let is_safe = |at: usize| batch.column(at).is_null(0) || groups.iter().flat_map(Group::computed_keys).any(|other| other == at);
+        Ok((self.groups.iter().flat_map(Group::computed_keys).all(is_safe) && judge.broken(batch.columns())? == [broken]).then_some(batch))
     }
 
     /// The valid row `row`, and the next one with the same key.
@@ -225,7 +227,9 @@ impl Generator<'_> {
             seed: 0,
             judge: Judge::new(vec![Field::new(&field.name, ty)], Vec::new(), self.planner.clock())?,
             is_exact: true,
+            mends: Vec::new(),
             nullable: false,
+            is_unique: false,
             edges: new_empty_array(value.data_type()),
             source: Source::Own(Domain::OneOf(value)),
             distinct: None,

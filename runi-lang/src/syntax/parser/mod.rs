@@ -260,7 +260,7 @@ impl<'a> Parser<'a> {
         let word = self.token_text(token);
         let after = self.tokens.get(self.next_index() + 1).map(|token| token.kind);
         let has_arguments =
-            matches!(word, "source" | "step" | "sink" | "quality" | "alert" | "golden") && after == Some(SyntaxKind::LParen);
+            matches!(word, "source" | "step" | "sink" | "quality" | "alert" | "golden" | "synthetic") && after == Some(SyntaxKind::LParen);
         (has_arguments || word == "do").then_some(word)
     }
 

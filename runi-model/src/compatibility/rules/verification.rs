@@ -78,17 +78,17 @@ family! {
     V017 "failure-hardened": Compatible, Review, "`@on_fail` became stricter";
 
     /// The expected output of the scenario is now in a file, so a test fails if the result changes later. The rows of a run do not
-    /// change.
+    /// change. A new `@synthetic` is reported in the same way.
     V018 "golden-added": Compatible, Compatible, "a golden was added",
         bump: Patch;
 
     /// No test checks that output any more, so nobody notices when it changes. If the golden was outdated, generate it again from
-    /// the new result instead.
+    /// the new result instead. A removed `@synthetic` is reported in the same way.
     V019 "golden-removed": Review, Compatible, "a golden was removed, or its file is missing or empty",
         bump: Patch;
 
     /// The test now checks something else. Runi cannot tell whether the old case is still covered, so compare the old and the new
-    /// files.
+    /// files. Other arguments of `@synthetic` are reported in the same way.
     V020 "golden-changed": Review, Compatible, "a golden has another input, output, sink or mode, or other rows",
         bump: Patch;
 

@@ -1,0 +1,183 @@
+//! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is set aside by exactly its rule.
+
+use crate::capture::{Captured, INVALID, Inputs};
+use crate::diff::{Scope, compare};
+use crate::report::Outcome;
+use crate::synth::{Generator, Options, SynthError, Violation, Violations};
+use crate::table::Table;
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, UInt64Array};
+use arrow::compute::filter_record_batch;
+use arrow::ipc::writer::FileWriter;
+use runi_engine::error::EngineError;
+use runi_engine::rules::{ContractRules, RuleInfo};
+use runi_engine::source::contract_schema;
+use runi_engine::sql::{DataFusionEngine, RunClock};
+use runi_lang::check::ContractEntry;
+use runi_lang::workspace::Workspace;
+use runi_model::contract::{Contract, OnFail};
+use runi_model::diagnostic::At;
+use runi_model::diagnostic::render::LineIndex;
+use runi_model::diagnostics::synth::TOO_FEW_VALUES;
+use runi_model::ir::{Format, Location, NodeKind, Pipeline, SyntheticNode};
+use runi_model::sql::Bindings;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The maximum size of the rows of a source in bytes, because a workspace may come from an untrusted author.
+const MAX_BYTES: usize = 256 << 20;
+const WRITE: &str = "cannot write synthetic rows";
+
+/// For each source, the rows that its contract must set aside.
+pub(crate) type Rejected = Vec<(String, Vec<Violation>)>;
+
+/// The sources that get rows, with their contracts. One that reads an earlier output stays empty.
+fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
+    pipeline.nodes.iter().filter_map(|node| match &node.kind {
+        NodeKind::Source(source) if !source.previous => Some((&node.name, &source.contract.as_ref()?.contract)),
+        _ => None,
+    })
+}
+
+/// Writes a file for each source: valid rows, and then those that break a rule.
+///
+/// # Errors
+/// The message says why a contract has no rows.
+pub(crate) fn inputs(pipeline: &Pipeline, synthetic: &SyntheticNode, workspace: &Workspace) -> Result<(Inputs, Rejected), String> {
+    let (contracts, mut options) = (workspace.contracts(), Options::new(synthetic.rows, synthetic.seed));
+    options.rows_of = sources(pipeline).map(|(_, contract)| (contract.name.clone(), synthetic.rows)).collect();
+    let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
+    // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
+    loop {
+        let (before, mut rejected) = (options.rows_of.clone(), Rejected::new());
+        for (at, (name, contract)) in sources(pipeline).enumerate() {
+            let file = format!("synthetic-{at}.arrow");
+            let (valid, violations) =
+                write(contract, &contracts, &options, &inputs.root.join(&file)).map_err(|error| shown(error, workspace))?;
+            options.rows_of.insert(contract.name.clone(), valid);
+            inputs.locations.insert(name.clone(), Location::new(file, Format::Arrow));
+            rejected.push((name.clone(), violations));
+        }
+        if options.rows_of == before {
+            return Ok((inputs, rejected));
+        }
+    }
+}
+
+fn shown(error: SynthError, workspace: &Workspace) -> String {
+    match error {
+        SynthError::Engine(error) => format!("{}: {error}", error.code()),
+        SynthError::Contract(problem) => {
+            let problem = workspace.resolve(*problem);
+            let (path, text) = (&problem.place.path, workspace.text(&problem.place.path).unwrap_or_default());
+            let line = if let At::Range(range) = problem.place.at { LineIndex::new(&text).position(range.start()).line } else { 1 };
+            format!("{}: `{path}:{line}`: {}; `runi synth` shows the details", problem.code, problem.message)
+        }
+    }
+}
+
+/// Returns the number of valid rows, which is at most that in [`Options::rows_of`], and the rows after them that break a rule.
+fn write(contract: &Contract, contracts: &[ContractEntry], options: &Options, path: &Path) -> Result<(u64, Vec<Violation>), SynthError> {
+    let (rules, rows) = (quarantining_rules(contract, options)?, options.rows_of.get(&contract.name).copied().unwrap_or(options.rows));
+    // Each rule takes at most two rows. Keys need values for them, too.
+    let spare = 2 * rules.len() as u64;
+    let options = Options { rows: most_rows(&contract.name, contracts, options, rows + spare)?, ..options.clone() };
+    let generator = Generator::new(&contract.name, contracts, &options)?;
+    // In a small table, valid rows are worth more.
+    let violations =
+        Some(generator.violations()?).filter(|found| options.rows - found.rows.num_rows() as u64 >= rows.min(options.rows.div_ceil(2)));
+    let valid = rows.min(options.rows - violations.as_ref().map_or(0, |found| found.rows.num_rows() as u64));
+
+    let file = File::create(path).map_err(EngineError::io("write", path))?;
+    let (mut writer, mut bytes) = (FileWriter::try_new_buffered(file, &generator.schema()).map_err(EngineError::engine(WRITE))?, 0);
+    generator.stream(valid, |batch| {
+        bytes += batch.get_array_memory_size();
+        if bytes > MAX_BYTES {
+            return Err(EngineError::Engine { context: WRITE.to_owned(), message: "they are too large; use fewer `rows=`".to_owned() });
+        }
+        writer.write(batch).map_err(EngineError::engine(WRITE))
+    })?;
+    let mut expected = Vec::new();
+    if let Some(Violations { rows, expected: all, .. }) = violations {
+        let mut kept = Vec::new();
+        for row in options.rows + 1 - rows.num_rows() as u64..=options.rows {
+            let broken = all.iter().find(|violation| violation.row == row);
+            kept.push(broken.is_none_or(|broken| rules.iter().any(|(name, quarantines)| *name == broken.rule && *quarantines)));
+            let row = valid + kept.iter().filter(|kept| **kept).count() as u64;
+            expected.extend(broken.filter(|_| kept.last() == Some(&true)).map(|broken| Violation { row, rule: broken.rule.clone() }));
+        }
+        filter_record_batch(&rows, &BooleanArray::from(kept)).and_then(|rows| writer.write(&rows)).map_err(EngineError::engine(WRITE))?;
+    }
+    writer.finish().map_err(EngineError::engine(WRITE))?;
+    Ok((valid, expected))
+}
+
+/// The name of each rule that a row can break, and whether this sets the row aside. Other rules only warn, or end the run.
+fn quarantining_rules(contract: &Contract, options: &Options) -> Result<Vec<(String, bool)>, EngineError> {
+    let (schema, clock) = (contract_schema(contract), RunClock(options.now));
+    let rules =
+        ContractRules::compile(contract, &schema, &mut |sql| DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock))?;
+    // A reference is checked only if the scenario has a source with its target.
+    let is_checked = |rule: &RuleInfo| {
+        let mut references = contract.references.iter().filter(|reference| rule.columns.contains(&reference.column));
+        rule.id != "references" || references.all(|reference| options.rows_of.contains_key(&reference.contract))
+    };
+    let all = rules.rules().iter().filter(|rule| rule.id != "type");
+    Ok(all.map(|rule| (rule.name(), rule.on_fail == OnFail::Quarantine && is_checked(rule))).collect())
+}
+
+/// The greatest number of rows up to `wanted` for which the keys of a contract have values, and at least 1.
+fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options, wanted: u64) -> Result<u64, SynthError> {
+    let (mut enough, mut too_many, mut rows) = (1, wanted + 1, wanted);
+    while enough + 1 < too_many {
+        match Generator::new(name, contracts, &Options { rows, ..options.clone() }) {
+            Ok(_) => enough = rows,
+            Err(SynthError::Contract(problem)) if problem.code == TOO_FEW_VALUES.id => too_many = rows,
+            Err(error) => return Err(error),
+        }
+        rows = enough.midpoint(too_many);
+    }
+    Ok(enough)
+}
+
+/// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may set further rows aside.
+pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome, String> {
+    let all = rejected.iter().flat_map(|(source, violations)| violations.iter().map(move |violation| (source, violation)));
+    let expected = Table {
+        columns: ["source", "row", "rules"].map(str::to_owned).into(),
+        rows: all.map(|(source, one)| vec![Some(source.clone()), Some(one.row.to_string()), Some(one.rule.clone())]).collect(),
+        ..Table::default()
+    };
+    let mut found = captured.quarantined();
+    found.retain(|row| rejected.iter().any(|(source, _)| *source == row.stage));
+    let actual = RecordBatch::try_from_iter([
+        ("source", Arc::new(StringArray::from_iter_values(found.iter().map(|row| &row.stage))) as ArrayRef),
+        ("row", Arc::new(found.iter().map(|row| row.row).collect::<UInt64Array>())),
+        ("rules", Arc::new(StringArray::from_iter_values(found.iter().map(|row| row.rules.join("; "))))),
+    ])
+    .map_err(|error| error.to_string())?;
+    let diff = compare(&expected, &actual.schema(), &[actual], Scope::All)?;
+    Ok(if diff.is_empty() {
+        Outcome::Passed
+    } else {
+        Outcome::Failed { differences: vec![(INVALID.to_owned(), diff)], quarantined: Vec::new() }
+    })
+}
+
+/// Everything that decides the rows: the tag, the contracts that references lead to, and the references that lead to any of them.
+pub(crate) fn ingredients(pipeline: &Pipeline, synthetic: &SyntheticNode, contracts: &[ContractEntry]) -> Value {
+    let references = || contracts.iter().flat_map(|entry| &entry.binding.contract.references);
+    let (mut open, mut used): (Vec<&String>, _) = (sources(pipeline).map(|(_, contract)| &contract.name).collect(), BTreeSet::new());
+    while let Some(name) = open.pop() {
+        for entry in contracts.iter().filter(|entry| entry.binding.contract.name == *name) {
+            if used.insert((name, &entry.binding.hash)) {
+                open.extend(entry.binding.contract.references.iter().map(|reference| &reference.contract));
+            }
+        }
+    }
+    let targets = references().filter(|reference| used.iter().any(|(name, _)| **name == reference.contract));
+    let targets: BTreeSet<_> = targets.map(|reference| (&reference.contract, &reference.target)).collect();
+    json!([synthetic.rows, synthetic.seed, used, targets])
+}
