@@ -15,7 +15,6 @@ use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_lang::check::ContractEntry;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, OnFail};
-use runi_model::diagnostic::At;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
 use runi_model::ir::{Format, Location, NodeKind, Pipeline, SyntheticNode};
@@ -72,7 +71,7 @@ fn shown(error: SynthError, workspace: &Workspace) -> String {
         SynthError::Contract(problem) => {
             let problem = workspace.resolve(*problem);
             let (path, text) = (&problem.place.path, workspace.text(&problem.place.path).unwrap_or_default());
-            let line = if let At::Range(range) = problem.place.at { LineIndex::new(&text).position(range.start()).line } else { 1 };
+            let line = problem.place.text_range().map_or(1, |range| LineIndex::new(&text).position(range.start()).line);
             format!("{}: `{path}:{line}`: {}; `runi synth` shows the details", problem.code, problem.message)
         }
     }
@@ -82,9 +81,15 @@ fn shown(error: SynthError, workspace: &Workspace) -> String {
 fn write(contract: &Contract, contracts: &[ContractEntry], options: &Options, path: &Path) -> Result<(u64, Vec<Violation>), SynthError> {
     let (rules, rows) = (quarantining_rules(contract, options)?, options.rows_of.get(&contract.name).copied().unwrap_or(options.rows));
     // Each rule takes at most two rows. Keys need values for them, too.
-    let spare = 2 * rules.len() as u64;
-    let options = Options { rows: most_rows(&contract.name, contracts, options, rows + spare)?, ..options.clone() };
-    let generator = Generator::new(&contract.name, contracts, &options)?;
+    let all = Options { rows: rows + 2 * rules.len() as u64, ..options.clone() };
+    let fewer;
+    let (options, generator) = match Generator::new(&contract.name, contracts, &all) {
+        Err(error) if lacks_values(&error) => {
+            fewer = Options { rows: most_rows(&contract.name, contracts, &all)?, ..all.clone() };
+            (&fewer, Generator::new(&contract.name, contracts, &fewer)?)
+        }
+        generator => (&all, generator?),
+    };
     // In a small table, valid rows are worth more.
     let violations =
         Some(generator.violations()?).filter(|found| options.rows - found.rows.num_rows() as u64 >= rows.min(options.rows.div_ceil(2)));
@@ -128,16 +133,20 @@ fn quarantining_rules(contract: &Contract, options: &Options) -> Result<Vec<(Str
     Ok(all.map(|rule| (rule.name(), rule.on_fail == OnFail::Quarantine && is_checked(rule))).collect())
 }
 
-/// The greatest number of rows up to `wanted` for which the keys of a contract have values, and at least 1.
-fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options, wanted: u64) -> Result<u64, SynthError> {
-    let (mut enough, mut too_many, mut rows) = (1, wanted + 1, wanted);
+fn lacks_values(error: &SynthError) -> bool {
+    matches!(error, SynthError::Contract(problem) if problem.code == TOO_FEW_VALUES.id)
+}
+
+/// The greatest number of rows for which the keys of a contract have values, and at least 1. Those of `options` are too many.
+fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options) -> Result<u64, SynthError> {
+    let (mut enough, mut too_many) = (1_u64, options.rows);
     while enough + 1 < too_many {
+        let rows = enough.midpoint(too_many);
         match Generator::new(name, contracts, &Options { rows, ..options.clone() }) {
             Ok(_) => enough = rows,
-            Err(SynthError::Contract(problem)) if problem.code == TOO_FEW_VALUES.id => too_many = rows,
+            Err(error) if lacks_values(&error) => too_many = rows,
             Err(error) => return Err(error),
         }
-        rows = enough.midpoint(too_many);
     }
     Ok(enough)
 }

@@ -58,6 +58,7 @@ mod source_reads;
 mod strangers;
 mod support;
 mod synth;
+mod synthetic;
 mod tables;
 mod telemetry;
 mod tests_in_ci;

@@ -104,14 +104,19 @@ impl Group {
             let column = &self.columns[computed.column];
             let hash = |at: usize| derive(derive(!column.seed, rows[at]), attempt);
             let mut values = Arc::clone(&columns[computed.column]);
-            let mut spans = vec![(i128::MIN, i128::MAX); rows.len()];
+            let (mut spans, mut is_set) = (vec![(i128::MIN, i128::MAX); rows.len()], vec![false; rows.len()]);
+            // All fields of a row choose the same side of an `or`, so that each side gets rows.
+            let side = |at: usize| below(derive(derive(self.columns[0].seed, rows[at]), !attempt), computed.facts.len() as u64) + 2;
             for ((fact, expr), number) in computed.facts.iter().zip(2..).filter(|((fact, _), _)| !fact.optional || attempt % 2 == 1) {
                 let applies = |at: usize| !fact.optional || attempt == 1 || below(derive(hash(at), number), 2) == 0;
                 columns[computed.column] = Arc::clone(&values);
                 let operands = evaluate(expr, &judge.batch(&columns)?, &column.ty)?;
                 if matches!(fact.test, Test::Equal | Test::Mend) {
-                    let from = |at: usize| (applies(at) && operands.is_valid(at) && values.is_valid(at)).then_some(at);
-                    values = replace(Arc::clone(&values), &operands, from)?;
+                    let yields = |at: usize| fact.optional && fact.test == Test::Equal && is_set[at] && number > side(at);
+                    let takes: Vec<bool> =
+                        (0..rows.len()).map(|at| applies(at) && !yields(at) && operands.is_valid(at) && values.is_valid(at)).collect();
+                    values = replace(values, &operands, |at| takes[at].then_some(at))?;
+                    is_set.iter_mut().zip(takes).for_each(|(is_set, takes)| *is_set |= takes);
                     continue;
                 }
                 for (at, operand) in to_integers(&operands)?.into_iter().enumerate().filter(|(at, _)| applies(*at)) {

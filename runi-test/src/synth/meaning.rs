@@ -26,6 +26,7 @@ const TEXTS: &[(&str, Meaning)] = &[
     ("email mail", Meaning::Format("email")),
     ("uuid guid", Meaning::Format("uuid")),
     ("url uri website link", Meaning::Format("uri")),
+    ("domain hostname", Meaning::Format("hostname")),
     ("ip", Meaning::Format("ipv4")),
     ("host hostname", Meaning::Format("hostname")),
     ("iban", Meaning::Format("iban")),
