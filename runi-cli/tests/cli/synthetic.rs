@@ -66,7 +66,7 @@ fn checked(space: &Space) -> (Workspace, Vec<Pipeline>) {
 #[test]
 fn a_scenario_is_tested_without_input_files() {
     let space = sales();
-    space.write("features/sales.dsl", format!("{FEATURE}  @golden(output=\"golden/bad.csv\", sink=invalid, columns=(row, rules))\n"));
+    space.write("features/sales.dsl", format!("{FEATURE}  @golden(output=\"golden/bad.csv\", sink=invalid, columns=\"row, rules\")\n"));
     let result = space.runi(&["test", "--update", "--yes"]).exits(0);
     result.stdout_has(&[
         "ok synthetic load: each violating row is set aside by its rule (features/sales.dsl:9)",
@@ -184,7 +184,8 @@ fn sensitive_categories_and_the_range_of_a_key_change_no_row() {
 
 #[test]
 fn many_texts_at_a_time_are_the_same_as_few() {
-    let space = space("Contract: C\n  name string @pii(name)\n  email string @required @format(email)\n");
+    let space =
+        space("Contract: C\n  name string @pii(name)\n  email string @required @format(email)\n  first_name string @length(max=7)\n");
     let (contracts, options) = (checked(&space).0.contracts(), Options::new(1100, 3));
     let generator = Generator::new("C", &contracts, &options).unwrap();
     assert_eq!(generator.batch(0..1100).unwrap().slice(900, 200), generator.batch(900..1100).unwrap());

@@ -1,6 +1,6 @@
 //! Generates the values of one field, which keep all rules that are only about this field.
 
-use super::domain::{Domain, Pick};
+use super::domain::{Domain, MANY, Pick};
 use super::judge::{Judge, evaluate, replace, until_valid};
 use super::keys::Distinct;
 use super::like::{Hint, Learned};
@@ -11,7 +11,7 @@ use arrow::array::{Array, ArrayRef, UInt64Array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::DataType;
 use runi_engine::sql::CompiledExpr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// One value in this many is null, if the field allows it.
 const NULLS: u64 = 20;
@@ -53,6 +53,8 @@ pub(super) struct Column {
     pub judge: Judge,
     /// Whether the values of the source need no check.
     pub is_exact: bool,
+    /// Whether its usual texts are so few that the engine has judged all of them, and has accepted each.
+    pub has_valid_table: OnceLock<bool>,
     /// Expressions that change a value so that it keeps a rule.
     pub mends: Vec<CompiledExpr>,
     pub nullable: bool,
@@ -130,12 +132,22 @@ impl Column {
                 let mended = evaluate(expr, &self.judge.batch(&[Arc::clone(&values)])?, &self.ty)?;
                 values = replace(values, &mended, |at| mended.is_valid(at).then_some(at))?;
             }
-            let valid = self.accepts(&values)?;
+            let valid = if attempt == 0 && self.needs_no_check(cells) { vec![true; cells.len()] } else { self.accepts(&values)? };
             Ok((vec![values], valid))
         })?;
         let values = drawn.map_err(|cell| self.stuck(cell.row))?.pop().ok_or_else(|| self.stuck(0))?;
         let edges = self.edges.len() as u64;
         replace(values, &self.edges, |at| cells[at].edge.filter(|edge| *edge < edges).map(|edge| edge as usize))
+    }
+
+    /// Whether the first draw gives these cells only null, and texts that are known to be valid.
+    fn needs_no_check(&self, cells: &[Cell]) -> bool {
+        let Source::Own(Domain::Texts(texts, _)) = &self.source else { return false };
+        let is_valid = |table: ArrayRef| self.accepts(&table).is_ok_and(|valid| !valid.contains(&false));
+        cells.len() >= MANY
+            && self.learned.is_none()
+            && cells.iter().all(|cell| cell.attempt == 0)
+            && *self.has_valid_table.get_or_init(|| texts.table().is_some_and(|(table, _)| is_valid(Arc::new(table.clone()))))
     }
 
     fn draw(&self, cells: &[Cell], attempt: u64) -> Result<ArrayRef> {

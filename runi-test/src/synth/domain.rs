@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The most items of a map, and of a list in addition to those that a rule demands.
 const MAX_ITEMS: u64 = 3;
 /// For this many texts at a time, a table of all texts pays.
-const MANY: usize = 1024;
+pub(super) const MANY: usize = 1024;
 
 /// Which value a cell gets.
 #[derive(Debug, Clone, Copy)]

@@ -20,7 +20,7 @@ use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::types::DataType;
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// How many texts show whether a way to generate them fits the rules.
 const TRIALS: u64 = 256;
@@ -88,6 +88,7 @@ impl Planner<'_> {
             seed: of_text(of_text(self.options.seed, &contract.name), &field.name),
             source: Source::Own(Domain::Bytes),
             is_exact,
+            has_valid_table: OnceLock::new(),
             mends: mends.iter().filter_map(|sql| judge.compile(sql)).collect(),
             judge,
             is_unique,

@@ -19,7 +19,7 @@ use runi_engine::sql::types::to_arrow;
 use runi_model::contract::{Contract, Duplicates, Field, Key, Rule, ValueRange};
 use runi_model::types::DataType;
 use serde::Serialize;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// How many values of a field are tried.
 const CANDIDATES: u64 = 64;
@@ -227,6 +227,7 @@ impl Generator<'_> {
             seed: 0,
             judge: Judge::new(vec![Field::new(&field.name, ty)], Vec::new(), self.planner.clock())?,
             is_exact: true,
+            has_valid_table: OnceLock::new(),
             mends: Vec::new(),
             nullable: false,
             is_unique: false,
