@@ -74,7 +74,7 @@ fn a_scenario_is_tested_without_input_files() {
     ]);
     // The 20 valid rows refer to the three shops. No row breaks the rule that would end the run.
     let bad = space.text("golden/bad.csv");
-    for rule in ["21,", "required:id", "range:price", "rule:cheap", "key:id"] {
+    for rule in [",21\n", "required:id", "range:price", "rule:cheap", "key:id"] {
         assert!(bad.contains(rule), "{rule}: {bad}");
     }
     assert!(!bad.contains("size"), "{bad}");
@@ -118,7 +118,7 @@ fn mistakes_are_reported_at_their_place() {
     let cases: [(&str, &str, &str, &[&str]); 4] = [
         ("features/sales.dsl", "rows=20", "rows=0", &["from 1 to 100000", ":9:"]),
         ("features/sales.dsl", "seed=1)", "sed=1)\n  @synthetic()", &["`sed`", "`@synthetic`", ":10:"]),
-        ("features/sales.dsl", "  @step", "  @source(type=csv, path=\"golden/count.csv\") as plain\n  @step", &["E1505", "`plain`", ":6:"]),
+        ("features/sales.dsl", "  @step", "  @source(type=csv, path=\"golden/count.csv\") as plain\n  @step", &["E0301", "`plain`", ":6:"]),
         ("contracts/shop.contract", "price < 90", "price > 100", &["E1501: `contracts/shop.contract:9`", "\"cheap\""]),
     ];
     for (path, from, to, parts) in cases {
@@ -147,7 +147,7 @@ fn realistic_rules_over_several_fields_have_rows() {
         "ref = 'ORD-' || id",
         "hour = date_trunc('hour', hour)",
         "clicks <= views and rate * views = clicks",
-        "country = 'DE' and currency = 'EUR' or country = 'US' and currency = 'USD'",
+        "country = 'Gondor' and currency = 'castar' or country = 'Shire' and currency = 'penny'",
         "coalesce(card, iban, cash, coupon) is null",
     ];
     let fields: String = required.split("; ").map(|field| format!("  {field} @required\n")).collect();
@@ -193,6 +193,10 @@ fn many_texts_at_a_time_are_the_same_as_few() {
 
 #[test]
 fn a_json_schema_refuses_null_in_a_key() {
-    let schema = space(CONTRACTS).runi(&["contract", "export", "Sale", "--to", "json-schema"]).exits(0).json();
+    let space = space(CONTRACTS);
+    let schema = space.runi(&["contract", "export", "Sale", "--to", "json-schema"]).exits(0).json();
     assert_eq!((&schema["required"], &schema["properties"]["id"]["type"]), (&json!(["id", "shop", "price"]), &json!("integer")));
+    space.write("sale.schema.json", schema.to_string().replace("\"Sale\"", "\"Again\""));
+    let result = space.runi(&["contract", "gen", "sale.schema.json"]);
+    assert!(result.stderr.contains("Generated") && !result.stderr.contains("Lost"), "{}", result.stderr);
 }

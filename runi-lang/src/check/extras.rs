@@ -10,12 +10,10 @@ use super::location::{check_writable, normalize_path};
 use super::scenario::{ScenarioChecker, View};
 use super::sinks::CheckedSinks;
 use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
-use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::names::{bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view};
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
-use runi_model::diagnostics::synth::NO_CONTRACT;
-use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, NodeKind, QualityNode, Route, SyntheticNode, scheme};
+use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme};
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, SqlErrorKind};
 use runi_model::types::DataType;
@@ -39,7 +37,11 @@ pub(crate) fn check_extras(checker: &mut ScenarioChecker<'_, '_>, sinks: &mut Ch
         asserts: asserts(checker),
         alerts: scenario.alerts.iter().filter_map(|alert| self::alert(checker, alert)).collect(),
         goldens: scenario.goldens.iter().filter_map(|golden| self::golden(checker, golden, sinks)).collect(),
-        synthetic: synthetic(checker),
+        synthetic: scenario.synthetic.as_ref().map(|tag| SyntheticNode {
+            rows: tag.rows,
+            seed: tag.seed,
+            origin: checker.origin(tag.range),
+        }),
     };
     check_examples(checker, sinks);
     check_prose(checker, sinks);
@@ -114,21 +116,6 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &Alert) -> Option<AlertNo
         checker.facts.alerts.push((target.clone(), place.at));
     }
     Some(AlertNode { on: alert.on.value, target, origin: checker.origin(alert.range) })
-}
-
-fn synthetic(checker: &ScenarioChecker<'_, '_>) -> Option<SyntheticNode> {
-    let (ctx, tag) = (checker.ctx, checker.scenario.synthetic.as_ref()?);
-    // Sources are the first nodes. One with an unknown contract is reported already.
-    for (source, node) in checker.scenario.sources.iter().zip(&checker.nodes) {
-        let is_read = matches!(&node.kind, NodeKind::Source(source) if !source.previous);
-        if is_read && !source.damaged && source.args.named("contract").is_none() {
-            let message = format!("`@synthetic` cannot generate rows for `{}`, because this source has no contract", node.name);
-            let problem = Diagnostic::new(&NO_CONTRACT, ctx.place(source.range), message)
-                .with_secondary(ctx.place(tag.range), "the rows are needed here");
-            ctx.emit(problem.with_help("add `contract=` to the source, or remove `@synthetic`"));
-        }
-    }
-    Some(SyntheticNode { rows: tag.rows, seed: tag.seed, origin: checker.origin(tag.range) })
 }
 
 fn golden(checker: &mut ScenarioChecker<'_, '_>, golden: &Golden, sinks: &mut CheckedSinks) -> Option<GoldenNode> {

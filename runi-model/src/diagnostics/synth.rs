@@ -7,6 +7,4 @@ codes! {
     TOO_FEW_VALUES = "E1502", "too-few-values", Error;
     TEXT_TOO_LONG = "E1503", "text-too-long-to-generate", Error;
     REFERENCE_CIRCLE = "E1504", "references-in-a-circle", Error;
-    /// A scenario has `@synthetic`, but a source has no contract.
-    NO_CONTRACT = "E1505", "synthetic-without-contract", Error;
 }

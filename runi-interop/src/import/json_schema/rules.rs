@@ -282,7 +282,7 @@ fn default(node: &Node, ty: &DataType) -> Option<String> {
     }
 }
 
-/// Applies the `x-runi-…` keywords of a property. Returns whether `x-runi-required` is among them.
+/// Applies the `x-runi-…` keywords of a property. Returns whether they say if the field is required.
 pub(super) fn own_field(reader: &mut DocumentReader, schemas: &[SchemaRef<'_>], field: &mut Field, path: &str) -> bool {
     let mut own = own(schemas);
     own.shift_remove("type");
@@ -292,6 +292,7 @@ pub(super) fn own_field(reader: &mut DocumentReader, schemas: &[SchemaRef<'_>], 
         reader.invalid(&format!("{path}.{PREFIX}{part}"), at.node, &why);
     }
     own.contains_key("required")
+        || own.get(parts::WITHOUT).and_then(Value::as_array).is_some_and(|parts| parts.iter().any(|part| part == "required"))
 }
 
 /// Applies the `x-runi-…` keywords of the schema.
