@@ -1,6 +1,6 @@
 //! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
 
-use crate::capture::{Inputs, capture};
+use crate::capture::{CaptureError, Inputs, capture};
 use crate::report::Outcome;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::Examples;
@@ -27,12 +27,23 @@ impl Case {
     /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
     #[must_use]
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
-        let captured = capture(pipeline, &self.inputs).map_err(|error| error.to_string());
+        let captured = capture(pipeline, &self.inputs).map_err(|error| match error {
+            CaptureError::Run { .. } if self.is_synthetic() => format!("{error}\n{}", synthetic::HELP),
+            _ => error.to_string(),
+        });
         let outcome = captured.and_then(|captured| match &self.expected {
             Expected::Golden(golden, root) => golden::judge(golden, &captured, root),
             Expected::Rejected(rows) => synthetic::judge(rows, &captured),
             Expected::Tables(example) => example::judge(example, &captured),
         });
         outcome.unwrap_or_else(|message| Outcome::Broken { message })
+    }
+
+    fn is_synthetic(&self) -> bool {
+        match &self.expected {
+            Expected::Golden(golden, _) => self.pipeline.synthetic_for(golden).is_some(),
+            Expected::Rejected(_) => true,
+            Expected::Tables(_) => false,
+        }
     }
 }

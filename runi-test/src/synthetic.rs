@@ -28,6 +28,9 @@ use std::sync::Arc;
 /// The maximum size of the rows of a source in bytes, because a workspace may come from an untrusted author.
 const MAX_BYTES: usize = 256 << 20;
 const WRITE: &str = "cannot write synthetic rows";
+/// For a run that fails. Nobody has written its rows, so nobody knows what is in them.
+pub(crate) const HELP: &str = "help: synthetic rows have the most extreme values that the contracts allow; \
+    if real rows cannot have them, give the field a `@range` or a `@rule`";
 
 /// For each source, the rows that its contract must set aside.
 pub(crate) type Rejected = Vec<(String, Vec<Violation>)>;

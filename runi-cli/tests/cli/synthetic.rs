@@ -115,10 +115,11 @@ fn changes_of_the_rows_select_tests_and_are_reviewed() {
 
 #[test]
 fn mistakes_are_reported_at_their_place() {
-    let cases: [(&str, &str, &str, &[&str]); 4] = [
+    let cases: [(&str, &str, &str, &[&str]); 5] = [
         ("features/sales.dsl", "rows=20", "rows=0", &["from 1 to 100000", ":9:"]),
         ("features/sales.dsl", "seed=1)", "sed=1)\n  @synthetic()", &["`sed`", "`@synthetic`", ":10:"]),
         ("features/sales.dsl", "  @step", "  @source(type=csv, path=\"golden/count.csv\") as plain\n  @step", &["E0301", "`plain`", ":6:"]),
+        ("features/sales.dsl", "count(*)", "sum(cast(id as bigint) * 0 + 9000000000000000000)", &["overflow", "help: synthetic rows have"]),
         ("contracts/shop.contract", "price < 90", "price > 100", &["E1501: `contracts/shop.contract:9`", "\"cheap\""]),
     ];
     for (path, from, to, parts) in cases {
@@ -166,6 +167,24 @@ fn a_violating_row_does_not_repeat_a_computed_key() {
     let space = space("Contract: C\n  id int32\n  prior int32 @required @unique\n  @key(id)\n  @rule \"next\": prior = id + 10\n");
     space.write("features/c.dsl", "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"c.csv\", contract=C)\n  @sink(type=csv, path=\"o.csv\")\n  @synthetic(rows=30)\n");
     space.runi(&["test"]).exits(0);
+}
+
+#[test]
+fn a_violating_row_does_not_refer_to_another_one() {
+    let space = space(
+        "Contract: C\n  id int32\n  parent int32\n  prior int32 @unique\n  kind enum(a, b) @required\n  @key(id)\n  @unique(parent, kind)\n  \
+         @references(parent, C.id)\n  @references(prior, C.id)\n",
+    );
+    let tags = "@synthetic(rows=10)\n  @golden(output=\"bad.csv\", sink=invalid, columns=\"row, rules\")";
+    space.write(
+        "features/c.dsl",
+        format!(
+            "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"c.csv\", contract=C)\n  @sink(type=csv, path=\"o.csv\")\n  {tags}\n"
+        ),
+    );
+    space.runi(&["test", "--update", "--yes"]).exits(0);
+    let bad = space.text("bad.csv");
+    assert!(["required:kind", "key:id", "references:prior"].iter().all(|rule| bad.contains(rule)), "{bad}");
 }
 
 #[test]

@@ -10,6 +10,8 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 
 /// How many branches of a `case` are solved. Each repeats the conditions of the earlier ones.
 const MAX_BRANCHES: usize = 32;
+/// The longest list that a rule can demand. A search draws it thousands of times.
+const MAX_DEMANDED_ITEMS: u16 = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Test {
@@ -185,7 +187,7 @@ impl Finder<'_> {
         }
         if let ([field], Test::Equal | Test::AtLeast | Test::More) =
             (&[arguments(left, "array_length"), arguments(left, "cardinality")].concat()[..], test)
-            && let Ok(items) = right_sql.parse::<u16>()
+            && let Ok(items @ ..=MAX_DEMANDED_ITEMS) = right_sql.parse::<u16>()
         {
             let least = u32::from(items) + u32::from(test == Test::More);
             self.found.extend(self.fact(field, Test::Items, vec![least.to_string()], optional).map(|fact| vec![fact]));

@@ -100,10 +100,10 @@ impl Generator<'_> {
     fn row(&self, (contract, changed): Variant, row: u64, judge: &Judge, broken: &[String]) -> Result<Option<RecordBatch>> {
         let mut columns = self.columns.clone();
         // A reference to another violating row would be broken too, so the row refers to the first one.
-        for (at, column) in self.columns.iter().enumerate().filter(|(_, column)| column.distinct.is_none()) {
-            if matches!(&column.source, Source::Reference { target, .. } if target.contract == self.contract.name) {
-                columns[at] = Arc::new(self.constant(at, column.pick(&[Pick::Nth(0)])?)?);
-            }
+        // In a key, that could be a duplicate, so the row refers to none.
+        for (at, column) in self.columns.iter().enumerate().filter(|(_, column)| self.may_refer_to_violation(column, row)) {
+            let pick = if column.distinct.is_some() { Pick::Null } else { Pick::Nth(0) };
+            columns[at] = Arc::new(self.constant(at, column.pick(&[pick])?)?);
         }
         for (at, column) in changed {
             columns[at] = Arc::new(column);
@@ -113,6 +113,14 @@ impl Generator<'_> {
         // A key that is computed in the valid rows, but not in this one, could repeat any of them.
         let is_safe = |at: usize| batch.column(at).is_null(0) || groups.iter().flat_map(Group::computed_keys).any(|other| other == at);
         Ok((self.groups.iter().flat_map(Group::computed_keys).all(is_safe) && judge.broken(batch.columns())? == [broken]).then_some(batch))
+    }
+
+    /// Whether the usual value of a column in this row may lead to one of the last rows of its own contract.
+    fn may_refer_to_violation(&self, column: &Column, row: u64) -> bool {
+        let most_violations = 2 * (RuleName::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
+        let valid = self.planner.options.rows.saturating_sub(most_violations).max(1);
+        matches!(&column.source, Source::Reference { target, .. } if target.contract == self.contract.name)
+            && column.distinct.as_ref().is_none_or(|distinct| distinct.number(Cell::first(row)) >= valid)
     }
 
     /// The valid row `row`, and the next one with the same key.
@@ -127,7 +135,8 @@ impl Generator<'_> {
         let copied: Vec<usize> = (0..self.columns.len()).filter(|at| is_copied(&self.columns[*at].name)).collect();
         // Null is no duplicate, so such a field gets the value that it has left out.
         let mut filled = Vec::new();
-        for at in copied.iter().copied().filter(|at| first.column(*at).is_null(0)) {
+        for at in copied.iter().copied().filter(|at| first.column(*at).is_null(0) && !self.may_refer_to_violation(&self.columns[*at], row))
+        {
             if let Some(distinct) = &self.columns[at].distinct {
                 filled.push((at, self.constant(at, self.columns[at].pick(&[Pick::Nth(distinct.number(Cell::first(row)))])?)?));
             }
