@@ -28,7 +28,7 @@ impl Case {
     #[must_use]
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
         let captured = capture(pipeline, &self.inputs).map_err(|error| match error {
-            CaptureError::Run { .. } if self.is_synthetic() => format!("{error}\n{}", synthetic::HELP),
+            CaptureError::Run { .. } if self.is_synthetic() => format!("{error} ({})", synthetic::HELP),
             _ => error.to_string(),
         });
         let outcome = captured.and_then(|captured| match &self.expected {

@@ -29,7 +29,7 @@ use std::sync::Arc;
 const MAX_BYTES: usize = 256 << 20;
 const WRITE: &str = "cannot write synthetic rows";
 /// For a run that fails. Nobody has written its rows, so nobody knows what is in them.
-pub(crate) const HELP: &str = "help: synthetic rows have the most extreme values that the contracts allow; \
+pub(crate) const HELP: &str = "synthetic rows have the most extreme values that the contracts allow; \
     if real rows cannot have them, give the field a `@range` or a `@rule`";
 
 /// For each source, the rows that its contract must set aside.

@@ -119,7 +119,7 @@ fn mistakes_are_reported_at_their_place() {
         ("features/sales.dsl", "rows=20", "rows=0", &["from 1 to 100000", ":9:"]),
         ("features/sales.dsl", "seed=1)", "sed=1)\n  @synthetic()", &["`sed`", "`@synthetic`", ":10:"]),
         ("features/sales.dsl", "  @step", "  @source(type=csv, path=\"golden/count.csv\") as plain\n  @step", &["E0301", "`plain`", ":6:"]),
-        ("features/sales.dsl", "count(*)", "sum(cast(id as bigint) * 0 + 9000000000000000000)", &["overflow", "help: synthetic rows have"]),
+        ("features/sales.dsl", "count(*)", "sum(cast(id as bigint) * 0 + 9000000000000000000)", &["overflow", "synthetic rows have"]),
         ("contracts/shop.contract", "price < 90", "price > 100", &["E1501: `contracts/shop.contract:9`", "\"cheap\""]),
     ];
     for (path, from, to, parts) in cases {
