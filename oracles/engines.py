@@ -71,8 +71,8 @@ class Engines:
         return [{name: answers[name][index] for name in names} for index in range(len(cases))]
 
 
-def ask_runi(runi: Path, root: Path, cases: list[Case], tables: dict[str, Table]) -> list[Answer]:
-    """Runs a workspace in which each case is a feature with one scenario."""
+def write_workspace(runi: Path, root: Path, cases: list[Case], tables: dict[str, Table]) -> list[Failure | None]:
+    """Writes a workspace in which each case is a feature with one scenario. Cases with an error are left out, and their errors returned."""
     (root / "Runi.toml").write_text('[workspace]\nname = "oracles"\n')
     for name in ("contracts", "features"):
         (root / name).mkdir()
@@ -89,6 +89,11 @@ def ask_runi(runi: Path, root: Path, cases: list[Case], tables: dict[str, Table]
             path = Path(problem["place"]["path"])
             answers[int(path.stem)] = answers[int(path.stem)] or Failure(f"{problem['code']} {problem['message']}")
             (root / path).unlink(missing_ok=True)
+    return answers
+
+
+def ask_runi(runi: Path, root: Path, cases: list[Case], tables: dict[str, Table]) -> list[Answer]:
+    answers = write_workspace(runi, root, cases, tables)
     if all(answer is not None for answer in answers):
         return answers
     # With one worker, the last digits of sums are always the same.

@@ -1,15 +1,21 @@
-//! `runi compile`: shows the pipeline of a scenario without running it.
+//! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL.
 
 use crate::cli::Global;
+use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::graph::Graph;
 use crate::render::{dot, mermaid, plan};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
+use runi_emit::{Dialect, DuckDb, Postgres};
+use runi_model::interval::Interval;
+use runi_model::ir::Pipeline;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi compile clean-orders --emit plan\n  runi compile --emit mermaid > pipeline.mmd")]
+#[command(
+    after_help = "Examples:\n  runi compile clean-orders --emit plan\n  runi compile --emit mermaid > pipeline.mmd\n  runi compile --emit sql --dialect duckdb > pipeline.sql"
+)]
 pub(crate) struct CompileArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]
@@ -17,6 +23,18 @@ pub(crate) struct CompileArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = Emit::Plan, value_name = "WHAT")]
     pub emit: Emit,
+    /// Database for `--emit sql`
+    #[arg(long, value_enum, value_name = "NAME", required_if_eq("emit", "sql"))]
+    pub dialect: Option<Database>,
+    /// Hour, day or month for which `--emit sql` writes scenarios with `@interval` (default: the last that has ended)
+    #[arg(long, value_name = "TIME", requires = "dialect")]
+    pub interval: Option<Interval>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Database {
+    Duckdb,
+    Postgres,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -27,9 +45,14 @@ pub(crate) enum Emit {
     Mermaid,
     /// The intermediate representation of the pipeline
     Json,
+    /// A script that computes the same outputs in a database, without Runi
+    Sql,
 }
 
 pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.dialect.is_some() && args.emit != Emit::Sql {
+        return Err(CommandError::usage("`--dialect` only applies to SQL").hint("add `--emit sql`"));
+    }
     let pipelines = match workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)? {
         Ok((_, pipelines)) => pipelines,
         Err(exit) => return Ok(exit),
@@ -40,6 +63,30 @@ pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result
         Emit::Dot => shell.print(&dot::render(&graphs())),
         Emit::Mermaid => shell.print(&mermaid::render(&graphs())),
         Emit::Json => shell.print_json(&pipelines)?,
+        Emit::Sql => return sql(pipelines, args, shell),
     }
     Ok(Exit::Ok)
+}
+
+fn sql(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
+        return Err(CommandError::usage("no selected scenario has an `@interval`").hint("remove `--interval`"));
+    }
+    for pipeline in &mut pipelines {
+        let Some(unit) = pipeline.interval else { continue };
+        let interval = args.interval.unwrap_or_else(|| unit.containing(comparison::now()).previous());
+        if unit.containing(interval.start()) != interval {
+            let message = format!("`{}` works by {}, but `--interval` is {interval}", pipeline.scenario, unit.as_str());
+            return Err(CommandError::usage(message).hint(format!("write `--interval {}`", unit.containing(interval.start()))));
+        }
+        *pipeline = pipeline.during(interval);
+    }
+    let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) { &Postgres } else { &DuckDb };
+    let script = runi_emit::sql(&pipelines, dialect);
+    shell.print_file(&script.text);
+    for gap in &script.gaps {
+        if gap.is_refusal() { shell.error_text(&gap.to_string()) } else { shell.message(&gap.to_string()) }
+    }
+    let Some(refusal) = script.gaps.iter().find(|gap| gap.is_refusal()) else { return Ok(Exit::Ok) };
+    Err(CommandError::problems("the script lacks some of the selected scenarios").explained(refusal.code.id))
 }

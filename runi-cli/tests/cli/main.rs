@@ -17,6 +17,7 @@ mod coverage;
 mod deletion_vectors;
 mod diff;
 mod documents;
+mod emit;
 mod encrypted_files;
 mod encryption;
 mod environments;

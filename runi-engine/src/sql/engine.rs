@@ -102,7 +102,7 @@ impl DataFusionEngine {
         self.input(&Schema { columns: columns.collect() }).ok()
     }
 
-    fn plan(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<LogicalPlan, Vec<SqlError>> {
+    pub(crate) fn plan(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<LogicalPlan, Vec<SqlError>> {
         let inputs = views.iter().map(|(_, schema)| self.input(schema)).collect::<Result<Vec<_>, _>>()?;
         let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
         with_stack(|| plan_query(self, &SqlText::new(sql, bindings)?, &views))

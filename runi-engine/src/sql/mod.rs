@@ -8,8 +8,10 @@
 //! functions   Scalar functions, their memory limits, and the list of all functions.
 //! aggregates  Aggregates and moving windows without wrong results.
 //! execution   Runs expressions and `select`s: sessions, physical operators, and their memory.
+//! resolved    SQL as plain trees with types, for translators.
 //! ```
 
+pub mod resolved;
 pub mod types;
 
 mod aggregates;

@@ -22,6 +22,7 @@ macro_rules! codes {
 pub mod artifacts;
 pub mod cluster;
 pub mod contracts;
+pub mod emit;
 pub mod git;
 pub mod goldens;
 pub mod history;
@@ -59,6 +60,7 @@ const GROUPS: &[&[&Code]] = &[
     security::ALL,
     cluster::ALL,
     synth::ALL,
+    emit::ALL,
 ];
 
 /// All codes, ordered by number.

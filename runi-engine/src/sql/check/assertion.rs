@@ -74,6 +74,29 @@ pub fn eval_assertion(sql: &str, count: &dyn Fn(&str, &str) -> Option<u64>) -> R
     Ok(result.is_valid(0).then(|| result.value(0)))
 }
 
+/// The functions and views of row counts.
+type Counts = Vec<(String, String)>;
+
+/// Replaces each call by a column, whose name is its position in the returned counts.
+pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, Counts), Vec<SqlError>> {
+    let mut expr = SqlText::new(sql, &Bindings::new())?.parse_expr()?;
+    let mut counts = Vec::new();
+    let _ = ast::visit_expressions_mut(&mut expr, |expr| {
+        if let ast::Expr::Function(function) = &*expr
+            && let kind = function.name.to_string().to_lowercase()
+            && COUNTS.contains(&kind.as_str())
+            && let FunctionArguments::List(list) = &function.args
+            && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(view)))] = list.args.as_slice()
+        {
+            let column = ast::Ident::with_quote('"', counts.len().to_string());
+            counts.push((kind, view.value.clone()));
+            *expr = ast::Expr::Identifier(column);
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok((expr, counts))
+}
+
 /// A call such as `read(trades)`: the function, the view, and the position in the SQL.
 type Call = (String, String, Option<Range<usize>>);
 

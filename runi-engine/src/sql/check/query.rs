@@ -53,7 +53,7 @@ fn type_plan(engine: &DataFusionEngine, text: &SqlText<'_>, views: &[View]) -> R
     Ok(TypedQuery { impossible_comparisons, ..typed })
 }
 
-fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut analyzer = Analyzer::new();
     analyzer.rules.push(Arc::new(FoldLiterals));
     analyzer.execute_and_check(plan, &engine.options, |_, _| {})

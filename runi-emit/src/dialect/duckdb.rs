@@ -1,0 +1,160 @@
+//! DuckDB.
+
+use super::{Dialect, ROW, csv_character, local_files, standard_type};
+use crate::Expressed;
+use crate::quote::{self, text, texts};
+use runi_model::ir::{Compression, Format, Location};
+use runi_model::types::DataType;
+
+#[derive(Debug, Clone, Copy)]
+pub struct DuckDb;
+
+impl Dialect for DuckDb {
+    fn name(&self) -> &'static str {
+        "DuckDB 2.0 or later"
+    }
+
+    fn command(&self) -> &'static str {
+        "duckdb DATABASE -f SCRIPT"
+    }
+
+    fn begin(&self) -> &'static str {
+        ".bail on\nset timezone = 'UTC';\nset error_on_division_by_zero = true;\nset preserve_insertion_order = true;\nbegin;"
+    }
+
+    fn helpers(&self) -> String {
+        let longer = ('\u{80}'..='\u{ffff}').filter(|character| character.to_uppercase().len() > 1);
+        let pairs: Vec<String> = longer.map(|character| format!("'{character}': '{}'", character.to_uppercase())).collect();
+        include_str!("duckdb.sql").replace("LONGER_CAPITALS", &pairs.join(", "))
+    }
+
+    fn analyze(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn require(&self, condition: &str, message: &str) -> String {
+        format!("set variable runi_holds = (\n  select case when {condition} then true\n  else error({message}) end\n);")
+    }
+
+    fn variable(&self, name: &str) -> (Option<String>, String) {
+        (None, format!("encode(getenv({}))", text(name)))
+    }
+
+    fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
+        let path = text(&local_files(location)?);
+        let compression = |compression: Compression| match compression {
+            Compression::Auto => "'auto'",
+            Compression::None => "'none'",
+            Compression::Gzip => "'gzip'",
+            Compression::Zstd => "'zstd'",
+        };
+        let rows = match &location.format {
+            Format::Csv(csv) => {
+                let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
+                let names = if csv.header { String::new() } else { format!(", names = [{}]", texts(columns.iter().copied())) };
+                format!(
+                    "read_csv({path}, all_varchar = true, header = {}{names}, skip = 0, comment = '',\n  delim = {delimiter}, quote = {quote}, \
+                     escape = {quote}, nullstr = [{}], allow_quoted_nulls = false, compression = {})",
+                    csv.header,
+                    texts(csv.nulls.iter().map(String::as_str)),
+                    compression(csv.compression),
+                )
+            }
+            Format::Json { compression: chosen } => format!(
+                "read_csv({path}, columns = {{'line': 'text'}}, auto_detect = false, header = false,\n  \
+                 delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\nwhere trim(line, ' ' || chr(9)) <> ''",
+                compression(*chosen),
+            ),
+            Format::Parquet { .. } => format!("read_parquet({path})"),
+            Format::Arrow | Format::Delta | Format::Postgres { .. } => return None,
+        };
+        Some((None, format!("select row_number() over () as {}, *\nfrom {rows}", quote::name(ROW))))
+    }
+
+    fn type_name(&self, ty: &DataType) -> Expressed<String> {
+        Ok(match ty {
+            DataType::Int8 => "tinyint".to_owned(),
+            DataType::UInt8 => "utinyint".to_owned(),
+            DataType::UInt16 => "usmallint".to_owned(),
+            DataType::UInt32 => "uinteger".to_owned(),
+            DataType::UInt64 => "ubigint".to_owned(),
+            DataType::List(item) => format!("{}[]", self.type_name(item)?),
+            DataType::Struct(fields) => {
+                let fields = fields.iter().map(|(name, ty)| Ok(format!("{} {}", quote::name(name), self.type_name(ty)?)));
+                format!("struct({})", fields.collect::<Expressed<Vec<_>>>()?.join(", "))
+            }
+            _ => standard_type(ty)?,
+        })
+    }
+
+    fn tells_case_apart(&self) -> bool {
+        false
+    }
+
+    fn joins_on_anything(&self) -> bool {
+        true
+    }
+
+    fn fit(&self, value: String, _: &DataType) -> String {
+        value
+    }
+
+    fn by_code_points(&self, text: String) -> String {
+        text
+    }
+
+    fn divide_whole(&self, left: &str, right: &str) -> String {
+        format!("({left} // {right})")
+    }
+
+    fn divide_decimals(&self, (left, left_scale): (&str, i8), (right, right_scale): (&str, i8), scale: i8) -> String {
+        // `/` would compute with floats.
+        let zeros = |count: i32| "0".repeat(usize::try_from(count).unwrap_or(0));
+        let shift = i32::from(scale) - i32::from(left_scale) + i32::from(right_scale);
+        let unit = if scale > 0 { format!("0.{}1", zeros(i32::from(scale) - 1)) } else { "1".to_owned() };
+        let (up, down) = (zeros(shift), zeros(-shift));
+        format!("(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) as decimal(38, 0)) * {unit})")
+    }
+
+    fn try_cast(&self, text: &str, type_name: &str) -> String {
+        format!("try_cast({text} as {type_name})")
+    }
+
+    fn matches(&self, text: &str, pattern: &str) -> String {
+        format!("regexp_matches({text}, {pattern})")
+    }
+
+    fn code_point(&self, character: char) -> String {
+        format!("\\x{{{:x}}}", u32::from(character))
+    }
+
+    fn fails(&self, value: &str, _: &[(String, String)], _: &str) -> (Option<String>, String) {
+        // The list tells a failure from a null.
+        (None, format!("(try([{value}]) is null)"))
+    }
+
+    fn json_field(&self, json: &str, name: &str) -> String {
+        format!("json_extract({json}, {})", text(&format!("/{}", name.replace('~', "~0").replace('/', "~1"))))
+    }
+
+    fn map_json(&self, array: &str, item: &str, value: &str) -> String {
+        format!("list_transform(json_extract({array}, '$[*]'), lambda {item}: {value})")
+    }
+
+    fn any_json(&self, array: &str, item: &str, condition: &str) -> String {
+        format!("list_contains({}, true)", self.map_json(array, item, condition))
+    }
+
+    fn make_struct(&self, fields: &[(&str, String)]) -> String {
+        let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{} := {value}", quote::name(name))).collect();
+        format!("struct_pack({})", fields.join(", "))
+    }
+
+    fn struct_field(&self, value: &str, name: &str, _: &str, _: bool) -> String {
+        format!("struct_extract({value}, {})", text(name))
+    }
+
+    fn list_item(&self, list: &str, index: i32, _: &str, _: bool) -> String {
+        format!("list_extract({list}, {index})")
+    }
+}

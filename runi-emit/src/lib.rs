@@ -1,0 +1,84 @@
+//! Writes pipelines as SQL that runs without Runi, and gives the same rows. `docs/emit.md` describes the script.
+//!
+//! ```text
+//! lower      A pipeline becomes views, tables, requirements and outputs. This part knows what a run does.
+//! translate  Expressions and `select`s with their types become SQL with the same meaning, or are refused.
+//! dialect    What differs between the databases.
+//! script     Puts the statements of all scenarios into one transaction.
+//! ```
+
+mod dialect;
+mod lower;
+mod quote;
+mod script;
+mod translate;
+
+pub use dialect::{Dialect, DuckDb, Postgres};
+
+use runi_model::diagnostic::{Code, Severity};
+use runi_model::diagnostics::emit::REFUSED_INPUT;
+use runi_model::graph::Graph;
+use runi_model::ir::{Origin, Pipeline};
+use std::fmt;
+
+/// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
+type Expressed<T> = Result<T, String>;
+
+/// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
+#[derive(Debug, Clone)]
+pub struct Gap {
+    pub code: &'static Code,
+    pub origin: Origin,
+    pub message: String,
+}
+
+impl Gap {
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        self.code.severity == Severity::Error
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { code, origin, message } = self;
+        let line = format!("{}[{}]: {}:{}: {message}", code.severity.as_str(), code.id, origin.path, origin.line);
+        f.write_str(&quote::one_line(&line))
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Script {
+    pub text: String,
+    /// The head of the text lists them, too.
+    pub gaps: Vec<Gap>,
+}
+
+/// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
+#[must_use]
+pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
+    let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
+    // The compiler has already refused cycles.
+    let order = graph.order(&(0..pipelines.len()).collect()).unwrap_or_else(|_| (0..pipelines.len()).collect());
+    let (mut scenarios, mut gaps, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    for (index, pipeline) in order.into_iter().filter_map(|index| Some((index, pipelines.get(index)?))) {
+        let lowered = match graph.upstream(index).iter().find(|writer| refused.contains(*writer)).and_then(|at| pipelines.get(*at)) {
+            Some(writer) => {
+                let message = format!("`{}` is not emitted, because it reads the output of `{}`", pipeline.scenario, writer.scenario);
+                Err(Gap { code: &REFUSED_INPUT, origin: pipeline.origin.clone(), message })
+            }
+            None => lower::lower(pipeline, pipelines, dialect),
+        };
+        match lowered {
+            Ok(mut scenario) => {
+                gaps.append(&mut scenario.gaps);
+                scenarios.push(scenario);
+            }
+            Err(gap) => {
+                gaps.push(gap);
+                refused.push(index);
+            }
+        }
+    }
+    Script { text: script::write(&scenarios, &gaps, dialect), gaps }
+}

@@ -1,0 +1,361 @@
+//! Lowers a pipeline to statements.
+//!
+//! A stage that can reject rows becomes a table `VIEW:checked`, with all rows and a column for each rule, and a view of the rows that
+//! pass. The table keeps a database from evaluating later expressions in rows that were rejected.
+
+mod cells;
+mod formats;
+mod masks;
+mod rules;
+mod sinks;
+mod sources;
+mod steps;
+mod verdicts;
+
+use crate::dialect::{Dialect, ROW, second_digits};
+use crate::quote::{self, indented, item, name};
+use crate::translate::{Scope, Seen};
+use crate::{Expressed, Gap};
+use runi_engine::sql::resolved::resolve_expr;
+use runi_model::contract::OnFail;
+use runi_model::diagnostic::Code;
+use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT};
+use runi_model::ir::{NodeId, NodeKind, Origin, Pipeline, WriteMode};
+use runi_model::schema::Schema;
+use runi_model::sql::Bindings;
+use runi_model::types::DataType;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The schema of the outputs, and of the inputs that the user loads.
+pub(crate) const TABLES: &str = "runi_data";
+/// The column that says whether a row only removes others.
+pub(crate) const DELETED: &str = "runi:deleted";
+/// All columns that the script adds begin with it.
+const OWN: &str = "runi:";
+
+pub(crate) struct Scenario {
+    pub(crate) title: String,
+    /// The quoted name of the schema with its views.
+    pub(crate) schema: String,
+    pub(crate) statements: Vec<Statement>,
+    /// Whether its views contain sensitive values or keys.
+    pub(crate) is_sensitive: bool,
+    /// The environment variable with the key for masks.
+    pub(crate) key_variable: Option<String>,
+    pub(crate) gaps: Vec<Gap>,
+}
+
+/// Names are quoted, and include their schema if they have one.
+pub(crate) enum Statement {
+    Comment(String),
+    /// A result of the dialect.
+    Native(String),
+    View {
+        name: String,
+        query: String,
+    },
+    Table {
+        name: String,
+        query: String,
+    },
+    /// The script fails unless the condition is true.
+    Require {
+        condition: String,
+        message: String,
+    },
+    Output(Output),
+}
+
+pub(crate) struct Output {
+    pub(crate) table: String,
+    pub(crate) columns: Vec<OutputColumn>,
+    /// The view with the new rows, which has the column [`DELETED`].
+    pub(crate) rows: String,
+    pub(crate) mode: WriteMode,
+}
+
+pub(crate) struct OutputColumn {
+    pub(crate) name: String,
+    /// In the dialect.
+    pub(crate) ty: String,
+    pub(crate) nullable: bool,
+}
+
+/// A view or a table.
+#[derive(Clone)]
+struct Rows {
+    name: String,
+    schema: Schema,
+    /// The source whose records these rows are. They then have the column [`ROW`].
+    source: Option<NodeId>,
+}
+
+impl Rows {
+    /// The quoted names of all columns.
+    fn columns(&self) -> Vec<String> {
+        self.source.map(|_| ROW).into_iter().chain(self.schema.names()).map(name).collect()
+    }
+}
+
+/// A rule of a stage, with the quoted name of the column that is true for rows that break it.
+struct Rule {
+    name: String,
+    column: String,
+    on_fail: OnFail,
+}
+
+impl Rule {
+    fn new(rule: String, on_fail: OnFail, earlier: &[Self]) -> Self {
+        Self { column: name(&format!("{OWN}{} {rule}", earlier.len() + 1)), name: rule, on_fail }
+    }
+}
+
+/// Whether a row breaks one of these rules.
+fn any_broken<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> Option<String> {
+    let columns: Vec<&str> = rules.into_iter().map(|rule| rule.column.as_str()).collect();
+    (!columns.is_empty()).then(|| format!("({})", columns.join(" or ")))
+}
+
+/// A query that is built in layers, each of which reads the one before.
+struct Layers {
+    from: String,
+    earlier: Vec<String>,
+}
+
+impl Layers {
+    fn on(from: &str) -> Self {
+        Self { from: from.to_owned(), earlier: Vec::new() }
+    }
+
+    /// If `is_fence`, the database computes the layer as a whole, and does not move expressions across it.
+    fn push(&mut self, query: &str, is_fence: bool) {
+        self.from = format!("layer{}", self.earlier.len() + 1);
+        self.earlier.push(format!("{} as {}(\n{}\n)", self.from, if is_fence { "materialized " } else { "" }, indented(query)));
+    }
+
+    fn finish(&self, items: &[String]) -> String {
+        let with = if self.earlier.is_empty() { String::new() } else { format!("with {}\n", self.earlier.join(", ")) };
+        with + &quote::select(items, &self.from)
+    }
+}
+
+/// A translated expression over one row.
+struct Value {
+    sql: String,
+    ty: DataType,
+    /// True in rows where it cannot be evaluated; `None` if there are none.
+    fails: Option<String>,
+}
+
+struct Lowering<'a> {
+    pipeline: &'a Pipeline,
+    /// All selected pipelines.
+    selected: &'a [Pipeline],
+    dialect: &'a dyn Dialect,
+    out: Scenario,
+    /// The code and the place for a refusal of the part that is being lowered.
+    blame: (&'static Code, &'a Origin),
+    nodes: BTreeMap<NodeId, Rows>,
+    /// For each source, the table with its records, and the SQL that shows one in the quarantine.
+    records: BTreeMap<NodeId, (String, String)>,
+    /// A query for each stage that can quarantine rows.
+    quarantine: Vec<String>,
+}
+
+pub(crate) fn lower(pipeline: &Pipeline, selected: &[Pipeline], dialect: &dyn Dialect) -> Result<Scenario, Gap> {
+    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
+    let out = Scenario {
+        title: format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line),
+        schema: name(&format!("{OWN}{}", pipeline.slug)),
+        statements: Vec::new(),
+        is_sensitive: pipeline.nodes.iter().any(|node| !node.sensitive.is_empty())
+            || pipeline.sinks.iter().flat_map(|sink| &sink.columns).any(|column| column.mask.is_some()),
+        key_variable: None,
+        gaps: Vec::new(),
+    };
+    let blame = (&INEXPRESSIBLE, &pipeline.origin);
+    let mut lowering =
+        Lowering { pipeline, selected, dialect, out, blame, nodes: BTreeMap::new(), records: BTreeMap::new(), quarantine: Vec::new() };
+    match lowering.pipeline() {
+        Ok(()) => Ok(lowering.out),
+        Err(what) => {
+            let (code, origin) = lowering.blame;
+            let message = format!("`{}` is not emitted, because the script cannot express {what}", pipeline.scenario);
+            Err(Gap { code, origin: origin.clone(), message })
+        }
+    }
+}
+
+/// The table for the files or the table at a path.
+fn table_at(path: &str) -> String {
+    format!("{TABLES}.{}", name(path.trim_start_matches("./").trim_end_matches('/')))
+}
+
+impl<'a> Lowering<'a> {
+    fn pipeline(&mut self) -> Expressed<()> {
+        let pipeline = self.pipeline;
+        self.sources()?;
+        for node in &pipeline.nodes {
+            self.at(&node.origin);
+            match &node.kind {
+                NodeKind::Source(_) => {}
+                NodeKind::Rows(_) | NodeKind::Query(_) => self.step(node)?,
+            }
+        }
+        let mut outputs = Vec::new();
+        for node in &pipeline.nodes {
+            outputs.extend(self.sinks(node)?);
+        }
+        outputs.extend(self.quarantine_outputs()?);
+        self.verdicts()?;
+        self.comment("The outputs");
+        self.out.statements.extend(outputs.into_iter().map(Statement::Output));
+        let around = [
+            (pipeline.schedule.is_some(), "`@schedule`"),
+            (pipeline.retry.is_some(), "`@retry`"),
+            (pipeline.timeout.is_some(), "`@timeout`"),
+            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
+        ];
+        self.at(&pipeline.origin);
+        around.into_iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(what));
+        for alert in &pipeline.alerts {
+            self.at(&alert.origin);
+            self.left_out("`@alert`");
+        }
+        Ok(())
+    }
+
+    fn at(&mut self, origin: &'a Origin) {
+        self.blame = (&INEXPRESSIBLE, origin);
+    }
+
+    fn warn(&mut self, code: &'static Code, message: String) {
+        self.out.gaps.push(Gap { code, origin: self.blame.1.clone(), message });
+    }
+
+    fn left_out(&mut self, what: &str) {
+        self.warn(&LEFT_OUT, format!("the script leaves out {what}"));
+    }
+
+    fn comment(&mut self, text: impl Into<String>) {
+        self.out.statements.push(Statement::Comment(text.into()));
+    }
+
+    fn require(&mut self, condition: String, message: &str) {
+        self.out.statements.push(Statement::Require { condition, message: format!("{}: {message}", self.pipeline.scenario) });
+    }
+
+    fn qualified(&self, object: &str) -> String {
+        // Temporary tables of all scenarios share one schema.
+        if self.out.is_sensitive {
+            name(&format!("{}/{object}", self.pipeline.slug))
+        } else {
+            format!("{}.{}", self.out.schema, name(object))
+        }
+    }
+
+    fn view(&mut self, view: &str, query: String) -> String {
+        self.out.statements.push(Statement::View { name: self.qualified(view), query });
+        self.qualified(view)
+    }
+
+    fn table(&mut self, table: &str, query: String) -> String {
+        self.out.statements.push(Statement::Table { name: self.qualified(table), query });
+        self.qualified(table)
+    }
+
+    fn node(&self, id: NodeId) -> Expressed<Rows> {
+        self.nodes.get(&id).cloned().ok_or_else(|| format!("the order in which `{}` is read", self.pipeline.node_name(id)))
+    }
+
+    /// Refuses columns that the database cannot keep as they are.
+    fn check_columns(&self, schema: &Schema) -> Expressed<()> {
+        let mut taken = BTreeSet::new();
+        for column in &schema.columns {
+            self.dialect.type_name(&column.ty)?;
+            let key = if self.dialect.tells_case_apart() { column.name.clone() } else { column.name.to_ascii_lowercase() };
+            if key.starts_with(OWN) || !taken.insert(key) {
+                return Err(format!("the name of the column `{}` beside the others", column.name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Translates an expression. With `wanted`, its values are cast to this type.
+    fn value(&mut self, sql: &str, schema: &Schema, bindings: &Bindings, wanted: Option<&DataType>) -> Expressed<Value> {
+        let scalar = resolve_expr(sql, schema, bindings)?;
+        let (columns, seen) = (schema.names().map(name).collect::<Vec<_>>(), Seen::default());
+        let (scope, ty) = (Scope::new(self.dialect, &columns, &seen), wanted.unwrap_or(&scalar.ty).clone());
+        let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
+        let is_narrowed = scalar.ty != ty && !runi_engine::sql::types::widens(&scalar.ty, &ty) && !ty.is_textual();
+        if !scalar.can_fail && !is_narrowed {
+            return Ok(Value { sql, ty, fails: None });
+        }
+        let read = seen.columns.take().into_iter().filter_map(|index| schema.columns.get(index));
+        let read = read.map(|column| Ok((name(&column.name), self.dialect.type_name(&column.ty)?))).collect::<Expressed<Vec<_>>>()?;
+        let (definition, fails) = self.dialect.fails(&sql, &read, &format!("{}.fails{}", self.out.schema, self.out.statements.len()));
+        self.out.statements.extend(definition.map(Statement::Native));
+        Ok(Value { sql, ty, fails: Some(fails) })
+    }
+
+    /// The JSON text of a row for the quarantine.
+    fn record(&self, columns: &[(&str, String)], sensitive: &[String]) -> String {
+        let shown = |(column, sql): &(&'_ str, String)| {
+            let is_hidden = !self.pipeline.raw_quarantine && sensitive.iter().any(|hidden| hidden == column);
+            if is_hidden { "'***'".to_owned() } else { sql.clone() }
+        };
+        let fields: Vec<(&str, String)> = columns.iter().map(|column| (column.0, shown(column))).collect();
+        format!("runi_sql.json_record({})", self.dialect.make_struct(&fields))
+    }
+
+    fn record_of(&self, schema: &Schema, sensitive: &[String]) -> String {
+        self.record(
+            &schema.columns.iter().map(|it| (it.name.as_str(), cells::shown(&name(&it.name), &it.ty, false))).collect::<Vec<_>>(),
+            sensitive,
+        )
+    }
+
+    /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass become the view `rows.name`, which is
+    /// not quoted yet. `record` shows the others in the quarantine, unless they are records of a source.
+    fn gate(&mut self, stage: &str, query: String, rules: &[Rule], rows: Rows, record: &str, more: &[&str]) -> Rows {
+        let checked = self.table(&format!("{}:checked", rows.name), query);
+        for rule in rules.iter().filter(|rule| rule.on_fail == OnFail::Fail) {
+            let message = format!("a row of `{stage}` breaks the rule `{}`", rule.name);
+            self.require(format!("not exists (select 1 from {checked} where {})", rule.column), &message);
+        }
+        let broken = any_broken(rules.iter().filter(|rule| rule.on_fail == OnFail::Quarantine));
+        if let Some(broken) = &broken {
+            let reasons = rules.iter().filter(|rule| rule.on_fail != OnFail::Warn);
+            let reasons: Vec<String> =
+                reasons.map(|rule| format!("(case when {} then {} end)", rule.column, quote::text(&rule.name))).collect();
+            // A function of PostgreSQL has at most 100 arguments.
+            let joined = |reasons: &[String]| format!("nullif(concat_ws(chr(31),\n{}), '')", indented(&reasons.join(",\n")));
+            let reasons =
+                format!("string_to_array(concat_ws(chr(31), {}), chr(31))", reasons.chunks(90).map(joined).collect::<Vec<_>>().join(", "));
+            let (source, row, record, join) = match rows.source.and_then(|id| Some((id, self.records.get(&id)?))) {
+                Some((id, (table, shown))) => {
+                    let (row, record) = (name(ROW), name("runi:record"));
+                    let join = format!("\njoin (select {row}, {shown} as {record}\n  from {table}) as records using ({row})");
+                    (quote::text(self.pipeline.node_name(id)), row, record, join)
+                }
+                None => ("cast(null as text)".to_owned(), "cast(null as bigint)".to_owned(), record.to_owned(), String::new()),
+            };
+            let items = [(quote::text(stage), "stage"), (reasons, "rules"), (source, "source"), (row, "row"), (record, "record")];
+            let items = items.map(|(sql, column)| item(&sql, column));
+            self.quarantine.push(format!("{}{join}\nwhere {broken}", quote::select(&items, &checked)));
+        }
+        let columns = [rows.columns(), more.iter().copied().map(name).collect()].concat().join(", ");
+        let filter = broken.map(|broken| format!("\nwhere not {broken}")).unwrap_or_default();
+        Rows { name: self.view(&rows.name, format!("select {columns}\nfrom {checked}{filter}")), ..rows }
+    }
+}
+
+/// Whether values of the type have digits that the databases would lose.
+fn has_nanoseconds(ty: &DataType) -> bool {
+    match ty {
+        DataType::Timestamp { unit, .. } => second_digits(*unit) > 6,
+        DataType::List(item) => has_nanoseconds(item),
+        DataType::Struct(fields) => fields.iter().any(|(_, ty)| has_nanoseconds(ty)),
+        _ => false,
+    }
+}

@@ -1,0 +1,179 @@
+//! The rules of contracts, in the order of `ContractRules` in the engine.
+
+use super::formats::has_format;
+use super::{Layers, Lowering, Rows, Rule, any_broken};
+use crate::Expressed;
+use crate::dialect::ROW;
+use crate::quote::{self, name, names};
+use crate::translate::{is_nested, literal, matches};
+use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
+use runi_model::ir::{Node, NodeKind};
+use runi_model::sql::Bindings;
+use runi_model::types::DataType;
+
+/// The rules of a stage while they are collected.
+#[derive(Default)]
+pub(super) struct Checks<'c> {
+    pub(super) rules: Vec<Rule>,
+    /// The items of a `select` for the rules that need no other rows of the stage.
+    items: Vec<String>,
+    /// The keys, with their positions in `rules`.
+    keys: Vec<(usize, &'c Key)>,
+    /// The positions of the rules that do not count when a key chooses among valid rows.
+    late: Vec<usize>,
+    /// True for rows without values, to which no further rule applies.
+    unless: Option<String>,
+}
+
+impl<'c> Checks<'c> {
+    /// `is_broken` may be null, which passes.
+    pub(super) fn add(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
+        let rule = Rule::new(rule, on_fail, &self.rules);
+        let unless = self.unless.as_ref().map(|unless| format!("not {unless} and ")).unwrap_or_default();
+        self.items.push(format!("{unless}({is_broken}) is true as {}", rule.column));
+        self.rules.push(rule);
+    }
+
+    /// Adds a rule whose rows break no later one.
+    pub(super) fn add_final(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
+        self.add(rule, on_fail, is_broken);
+        self.unless = Some(format!("({is_broken})"));
+    }
+
+    fn add_key(&mut self, key: &'c Key, contract: &Contract) {
+        let rule = format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","));
+        self.keys.push((self.rules.len(), key));
+        self.late.push(self.rules.len());
+        self.rules.push(Rule::new(rule, key.on_fail.unwrap_or(contract.on_fail), &self.rules));
+    }
+
+    /// The query with `columns` and a column for each rule. `is_numbered` says whether the rows have the column [`ROW`].
+    pub(super) fn query(&self, mut layers: Layers, columns: Vec<String>, is_numbered: bool) -> String {
+        let mut items = [columns, self.items.clone()].concat();
+        if self.keys.is_empty() {
+            return layers.finish(&items);
+        }
+        if !is_numbered {
+            items.push(format!("row_number() over () as {}", name(ROW)));
+        }
+        layers.push(&quote::select(&items, &layers.from), true);
+        let early = self.rules.iter().enumerate().filter(|(at, rule)| !self.late.contains(at) && rule.on_fail != OnFail::Warn);
+        let is_invalid = any_broken(early.map(|(_, rule)| rule)).unwrap_or_else(|| "(1 = 0)".to_owned());
+        let mut items = vec!["*".to_owned()];
+        for (rule, key) in self.keys.iter().filter_map(|(at, key)| Some((self.rules.get(*at)?, key))) {
+            let present: String = key.columns.iter().map(|column| format!("{} is not null and ", name(column))).collect();
+            let (columns, row) = (names(key.columns.iter().map(String::as_str)), name(ROW));
+            let direction = if key.duplicates == Duplicates::KeepLast { " desc" } else { "" };
+            let order = key.order.as_ref().map(|order| format!("{}{direction} nulls last, ", name(order))).unwrap_or_default();
+            items.push(match key.duplicates {
+                Duplicates::RejectAll => format!("{present}count(*) over (partition by {columns}) > 1 as {}", rule.column),
+                Duplicates::KeepFirst | Duplicates::KeepLast => format!(
+                    "{present}count(*) filter (where not {is_invalid}) over (partition by {columns}) > 1\n  \
+                     and row_number() over (partition by {columns} order by {is_invalid}, {order}{row}{direction}) > 1 as {}",
+                    rule.column
+                ),
+            });
+        }
+        // The order decides in later keys.
+        format!("{}\norder by {}", layers.finish(&items), name(ROW))
+    }
+}
+
+impl<'a> Lowering<'a> {
+    /// The source against which references to a contract are checked.
+    pub(super) fn source_with(&self, contract: &str) -> Option<&'a Node> {
+        let has_it = |node: &&Node| matches!(&node.kind, NodeKind::Source(source) if source.contract.as_ref().is_some_and(|it| it.contract.name == contract));
+        self.pipeline.nodes.iter().find(has_it)
+    }
+
+    /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text source: whether it was not null.
+    pub(super) fn contract<'c>(
+        &mut self,
+        checks: &mut Checks<'c>,
+        contract: &'c Contract,
+        rows: &Rows,
+        present: &[(&str, String)],
+    ) -> Expressed<()> {
+        for field in &contract.fields {
+            let ty = &rows.schema.get(&field.name).ok_or_else(|| format!("the missing column `{}`", field.name))?.ty;
+            self.field(checks, contract, field, ty, present.iter().find(|(column, _)| *column == field.name).map(|(_, sql)| sql.as_str()))?;
+        }
+        contract.keys.iter().for_each(|key| checks.add_key(key, contract));
+        for reference in &contract.references {
+            let Some(source) = self.source_with(&reference.contract) else { continue };
+            if rows.source == Some(source.id) {
+                checks.late.push(checks.rules.len());
+            }
+            let (column, target) = (name(&reference.column), name(&reference.target));
+            let values = format!("select {target} from {} where {target} is not null", self.node(source.id)?.name);
+            let is_broken = format!("{column} is not null and {column} not in ({values})");
+            checks.add(format!("references:{}", reference.column), reference.on_fail.unwrap_or(contract.on_fail), &is_broken);
+        }
+        for rule in &contract.rules {
+            let value = self.value(&rule.sql, &rows.schema, &Bindings::new(), Some(&DataType::Boolean))?;
+            let is_false = format!("not {}", value.sql);
+            let is_broken = value.fails.map(|fails| format!("case when {fails} then true else {is_false} end")).unwrap_or(is_false);
+            checks.add(format!("rule:{}", rule.title), rule.on_fail.unwrap_or(contract.on_fail), &is_broken);
+        }
+        Ok(())
+    }
+
+    fn field<'c>(
+        &self,
+        checks: &mut Checks<'c>,
+        contract: &Contract,
+        field: &'c Field,
+        ty: &DataType,
+        present: Option<&str>,
+    ) -> Expressed<()> {
+        let (column, rules) = (name(&field.name), &field.rules);
+        let mut add = |id: &str, on_fail: Option<OnFail>, is_broken: String| {
+            checks.add(format!("{id}:{}", field.name), on_fail.unwrap_or(contract.on_fail), &is_broken);
+        };
+        if let Some(present) = present {
+            add("type", rules.conversion, format!("{present} and {column} is null"));
+        }
+        let key = contract.keys.iter().find(|key| key.primary && key.columns.contains(&field.name));
+        if let Some(on_fail) = rules.required.or_else(|| key.map(|key| key.on_fail)) {
+            add("required", on_fail, present.map_or_else(|| format!("{column} is null"), |present| format!("not {present}")));
+        }
+        if let DataType::Enum(values) = &field.ty {
+            add("enum", rules.enumeration, format!("{column} not in ({})", quote::texts(values.iter().map(String::as_str))));
+        } else if is_nested(&field.ty) && field.ty.has_enum() {
+            return Err("an `enum` inside of a list or a struct".to_owned());
+        }
+        if let Some(range) = &rules.range {
+            add("range", range.on_fail, self.outside(&column, ty, range)?);
+        }
+        if let Some(range) = &rules.length {
+            add("length", range.on_fail, self.outside(&format!("length({column})"), &DataType::Int64, range)?);
+        }
+        if let Some((pattern, on_fail)) = &rules.matches {
+            add("matches", *on_fail, format!("not {}", matches(self.dialect, &column, &format!("^(?:{pattern})$"))?));
+        }
+        if let Some((format, on_fail)) = &rules.format {
+            add("format", *on_fail, format!("{column} is not null and not {}", has_format(self.dialect, &column, format)?));
+        }
+        rules.unique.iter().for_each(|key| checks.add_key(key, contract));
+        Ok(())
+    }
+
+    fn outside(&self, value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
+        let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
+        let mut parts: Vec<String> = is_float.then(|| format!("{value} = 'nan'")).into_iter().collect();
+        for (limit, op) in [(&range.min, "<"), (&range.max, ">")] {
+            let Some(limit) = limit.as_ref().map(|limit| limit.trim().trim_matches(['\'', '"'])) else { continue };
+            let limit = match ty {
+                // A cast would round the limit.
+                _ if ty.is_numeric() && !is_float => {
+                    let number = limit.replace('_', "");
+                    let is_plain = number.parse::<f64>().is_ok() && number.bytes().all(|byte| b"+-.0123456789".contains(&byte));
+                    is_plain.then_some(number).ok_or_else(|| format!("the limit `{limit}`"))?
+                }
+                _ => literal(self.dialect, Some(limit), ty)?,
+            };
+            parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "=" } else { "" }));
+        }
+        Ok(if parts.is_empty() { "false".to_owned() } else { parts.join(" or ") })
+    }
+}

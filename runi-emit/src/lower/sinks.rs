@@ -1,0 +1,173 @@
+//! Sinks: the checks of `Then` lines, routes, casts, contracts and masks, in this order.
+
+use super::rules::Checks;
+use super::steps::conditions;
+use super::{DELETED, Layers, Lowering, Output, OutputColumn, Rows, table_at};
+use crate::Expressed;
+use crate::dialect::ROW;
+use crate::quote::{self, item, name};
+use crate::translate::{Scope, Seen, cast};
+use runi_engine::sql::resolved::resolve_expr;
+use runi_model::contract::{Mask, OnFail};
+use runi_model::diagnostics::emit::MASK;
+use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
+use runi_model::schema::{Column, Schema};
+use runi_model::types::DataType;
+
+/// The columns of the quarantine, with their types.
+const QUARANTINE: [(&str, &str); 6] =
+    [("scenario", "text"), ("stage", "text"), ("rules", "text[]"), ("source", "text"), ("row", "bigint"), ("record", "text")];
+/// The table with the quarantined rows of all stages.
+pub(super) const QUARANTINED: &str = "runi:quarantine";
+
+impl<'a> Lowering<'a> {
+    pub(super) fn sinks(&mut self, node: &'a Node) -> Expressed<Vec<Output>> {
+        let pipeline = self.pipeline;
+        let mut rows = self.node(node.id)?;
+        let checks: Vec<_> = pipeline.checks.iter().filter(|check| check.input == node.id).collect();
+        if let Some(first) = checks.first() {
+            self.at(&first.origin);
+            let stage = format!("{}:checks", node.name);
+            self.comment(format!("The checks of {}", node.name));
+            let step = conditions(checks.iter().map(|check| check.condition.clone()).collect(), OnFail::Quarantine, &pipeline.variables);
+            rows = self.rows(&stage, stage.clone(), &step, &rows, &node.sensitive)?;
+        }
+        let sinks = || pipeline.sinks.iter().filter(|sink| sink.input == node.id && sink.route != Route::Invalid);
+        let mut arms = String::new();
+        for (index, sink) in sinks().enumerate() {
+            if let Route::When(sql) = &sink.route {
+                self.at(&sink.origin);
+                arms += &format!("when {} then {index} ", self.condition(sql, &rows.schema)?);
+            }
+        }
+        let mut outputs = Vec::new();
+        for (index, sink) in sinks().enumerate() {
+            self.at(&sink.origin);
+            let filter = match sink.route {
+                Route::When(_) => format!("\nwhere case {arms}end = {index}"),
+                Route::Otherwise if !arms.is_empty() => format!("\nwhere case {arms}end is null"),
+                _ => String::new(),
+            };
+            outputs.push(self.sink(sink, node, &rows, &filter)?);
+        }
+        Ok(outputs)
+    }
+
+    /// A condition whose failure ends the run.
+    fn condition(&self, sql: &str, schema: &Schema) -> Expressed<String> {
+        let (columns, seen) = (schema.names().map(name).collect::<Vec<_>>(), Seen::default());
+        Scope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(sql, schema, &self.pipeline.variables)?)
+    }
+
+    fn sink(&mut self, sink: &'a SinkNode, node: &Node, input: &Rows, filter: &str) -> Expressed<Output> {
+        let stage = format!("sink:{}", sink.name);
+        self.comment(format!("Sink {}: {}", sink.name, sink.location.path));
+        self.settings(sink)?;
+        let schema = Schema {
+            columns: sink
+                .columns
+                .iter()
+                .map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: true })
+                .collect(),
+        };
+        self.check_columns(&schema)?;
+        let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
+        for column in &sink.columns {
+            let from = input.schema.get(&column.name).ok_or_else(|| format!("the missing column `{}`", column.name))?;
+            items.push(item(&cast(self.dialect, name(&column.name), &from.ty, &column.ty)?, &column.name));
+        }
+        let is_deleted = sink.mode.delete().map(|sql| self.condition(sql, &input.schema)).transpose()?;
+        items.push(item(&is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")), DELETED));
+        let mut layers = Layers::on(&input.name);
+        if !filter.is_empty() {
+            // A route must not be evaluated in rows that were rejected.
+            layers.push(&format!("select * from {}", input.name), true);
+        }
+        layers.push(&(quote::select(&items, &layers.from) + filter), true);
+
+        let rows = Rows { name: format!("{stage}:valid"), schema, source: input.source };
+        let record = self.record_of(&rows.schema, &node.sensitive);
+        let mut finite = Checks::default();
+        for column in sink.columns.iter().filter(|column| matches!(column.ty, DataType::Float32 | DataType::Float64)) {
+            if matches!(sink.location.format, Format::Json { .. }) && !column.mask.as_ref().is_some_and(Mask::hides_infinity) {
+                finite.add(
+                    format!("finite:{}", column.name),
+                    OnFail::Quarantine,
+                    &format!("{} in ('nan', 'inf', '-inf')", name(&column.name)),
+                );
+            }
+        }
+        let columns = [rows.columns(), vec![name(DELETED)]].concat();
+        if !finite.rules.is_empty() {
+            let passed = Rows { name: format!("{stage}:finite"), ..rows.clone() };
+            let query = finite.query(layers, columns.clone(), true);
+            layers = Layers::on(&self.gate(&stage, query, &finite.rules, passed, &record, &[DELETED]).name);
+        }
+        let mut checks = Checks::default();
+        // A source has already checked unchanged rows against its own contract.
+        let checked = if let NodeKind::Source(source) = &node.kind { source.contract.as_ref().map(|binding| &binding.hash) } else { None };
+        if let Some(binding) = sink.contract.as_ref().filter(|binding| Some(&binding.hash) != checked) {
+            self.contract(&mut checks, &binding.contract, &rows, &[])?;
+        }
+        let rows = self.gate(&stage, checks.query(layers, columns, rows.source.is_some()), &checks.rules, rows, &record, &[DELETED]);
+        self.blame = (&MASK, &sink.origin);
+        let order = rows.source.map(|_| format!("\norder by {}", name(ROW))).unwrap_or_default();
+        let masked = self.masked(sink, &rows.name)? + &order;
+        self.at(&sink.origin);
+        let (table, columns) = (table_at(&sink.location.path), self.output_columns(sink)?);
+        Ok(Output { table, columns, rows: self.view(&stage, masked), mode: sink.mode.clone() })
+    }
+
+    /// Lists the settings of a sink that a table does not have.
+    fn settings(&mut self, sink: &'a SinkNode) -> Expressed<()> {
+        if sink.location.encryption_key().is_some() {
+            self.blame = (&MASK, &sink.origin);
+            return Err("`encryption_key=`".to_owned());
+        }
+        let table = table_at(&sink.location.path);
+        let mut others = self.selected.iter().flat_map(|pipeline| &pipeline.sinks).map(|other| table_at(&other.location.path));
+        if !self.dialect.tells_case_apart() && others.any(|other| other != table && other.eq_ignore_ascii_case(&table)) {
+            return Err("paths of sinks that differ only in their case".to_owned());
+        }
+        let left_out = [
+            (sink.metadata, "the columns of `metadata=true`"),
+            (!sink.partition.is_empty(), "`partition=`"),
+            (sink.mode == WriteMode::Append, "the protection of `mode=append`: if it runs twice, it adds the rows twice"),
+        ];
+        left_out.into_iter().filter(|(applies, _)| *applies).for_each(|(_, what)| self.left_out(what));
+        Ok(())
+    }
+
+    pub(super) fn output_columns(&self, sink: &SinkNode) -> Expressed<Vec<OutputColumn>> {
+        let column =
+            |own: &SinkColumn| Ok(OutputColumn { name: own.name.clone(), ty: self.dialect.type_name(&own.ty)?, nullable: own.nullable });
+        sink.columns.iter().map(column).collect()
+    }
+
+    /// The outputs for the sinks with `on=invalid`. Without one, the quarantine has a table of its own, as it has a file in a run.
+    pub(super) fn quarantine_outputs(&mut self) -> Expressed<Vec<Output>> {
+        let pipeline = self.pipeline;
+        self.comment("The quarantine");
+        let nothing: Vec<String> = QUARANTINE.iter().skip(1).map(|(column, ty)| item(&format!("cast(null as {ty})"), column)).collect();
+        let parts = [vec![format!("select {} where false", nothing.join(", "))], std::mem::take(&mut self.quarantine)].concat();
+        let all = quote::indented(&parts.join("\nunion all\n"));
+        let rows = self.table(
+            QUARANTINED,
+            format!("select cast({} as text) as \"scenario\", * from (\n{all}\n) as stages", quote::text(&pipeline.scenario)),
+        );
+        let mut targets = Vec::new();
+        for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
+            self.at(&sink.origin);
+            self.settings(sink)?;
+            if !sink.mode.key().is_empty() {
+                return Err("a quarantine with this `mode=`".to_owned());
+            }
+            targets.push((table_at(&sink.location.path), sink.mode.clone()));
+        }
+        if targets.is_empty() {
+            targets.push((table_at(&format!(".runi/quarantine/{}", pipeline.slug)), WriteMode::OVERWRITE));
+        }
+        let columns = || QUARANTINE.map(|(name, ty)| OutputColumn { name: name.to_owned(), ty: ty.to_owned(), nullable: true }).into();
+        Ok(targets.into_iter().map(|(table, mode)| Output { table, columns: columns(), rows: rows.clone(), mode }).collect())
+    }
+}

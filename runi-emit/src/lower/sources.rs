@@ -1,0 +1,166 @@
+//! Sources: a table with the records as they were read, and the stage that converts and checks them.
+
+use super::cells::{from_json, from_text, shown};
+use super::rules::Checks;
+use super::{Layers, Lowering, OWN, Rows, Statement, has_nanoseconds, table_at};
+use crate::Expressed;
+use crate::dialect::ROW;
+use crate::quote::{self, item, name};
+use crate::translate::cast;
+use runi_model::contract::OnFail;
+use runi_model::diagnostics::emit::TABLE_TO_FILL;
+use runi_model::graph::Graph;
+use runi_model::ir::{Format, Node, NodeKind, Route, SinkNode, SourceNode};
+use runi_model::schema::Column;
+
+/// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told from the others.
+const WITHHELD: &str = r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
+
+/// The form of the cells in the table of records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cells<'s> {
+    Text,
+    Json,
+    Typed,
+    /// With the types of this sink.
+    Written(&'s SinkNode),
+}
+
+impl<'a> Lowering<'a> {
+    /// Lowers each source after those that it refers to.
+    pub(super) fn sources(&mut self) -> Expressed<()> {
+        let as_source = |node: &'a Node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None };
+        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.nodes.iter().filter_map(as_source).collect();
+        while let Some((first, _)) = open.first() {
+            self.at(&first.origin);
+            let is_ready = |(_, source): &(&Node, &SourceNode)| {
+                let references = source.contract.iter().flat_map(|binding| &binding.contract.references);
+                references.filter_map(|reference| self.source_with(&reference.contract)).all(|other| self.nodes.contains_key(&other.id))
+            };
+            let (node, source) = open.remove(open.iter().position(is_ready).ok_or("`@references` of a source to itself")?);
+            self.at(&node.origin);
+            self.source(node, source)?;
+        }
+        Ok(())
+    }
+
+    fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let refused = [
+            (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
+            (contract.is_some_and(|contract| !contract.renamed.is_empty()), "`@renamed_from`"),
+            (
+                node.schema.columns.is_empty() || node.schema.columns.iter().any(|column| has_nanoseconds(&column.ty)),
+                "the columns of this source",
+            ),
+        ];
+        refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what))?;
+        self.check_columns(&node.schema)?;
+        self.comment(format!("Source {}: {}", node.name, source.location.path));
+        let table = self.qualified(&format!("{}:raw", node.name));
+        let cells = self.load(node, source, &table)?;
+
+        let (mut layers, mut checks, line) = (Layers::on(&table), Checks::default(), name("runi:json"));
+        let mut items = vec![name(ROW)];
+        if cells == Cells::Json {
+            layers.push(&quote::select(&[name(ROW), format!("runi_sql.json_value(line) as {line}")], &table), true);
+            items.push(format!("runi_sql.json_kind({line}) <> 'object' as \"runi:malformed\""));
+            checks.add_final("malformed".to_owned(), OnFail::Quarantine, "\"runi:malformed\"");
+        }
+        let mut present = Vec::new();
+        for (index, column) in node.schema.columns.iter().enumerate() {
+            let cell = if cells == Cells::Json { self.dialect.json_field(&line, &column.name) } else { name(&column.name) };
+            let (value, is_present) = match cells {
+                Cells::Text if column.ty.is_textual() => (cell, None),
+                Cells::Text => (from_text(self.dialect, &cell, &column.ty)?, Some(format!("{cell} is not null"))),
+                Cells::Json => (from_json(self.dialect, &cell, &column.ty)?, Some(format!("runi_sql.json_kind({cell}) <> 'null'"))),
+                Cells::Typed => (format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?), None),
+                Cells::Written(sink) => {
+                    let written = sink.columns.iter().find(|written| written.name == column.name).map_or(&column.ty, |written| &written.ty);
+                    let fits = written.is_textual() && column.ty.is_textual() || runi_engine::sql::types::widens(written, &column.ty);
+                    if !fits {
+                        return Err(format!("that `{}` is written as `{written}` and read as `{}`", column.name, column.ty));
+                    }
+                    (cast(self.dialect, cell, written, &column.ty)?, None)
+                }
+            };
+            items.push(item(&value, &column.name));
+            if let Some(is_present) = is_present {
+                let flag = format!("{OWN}cell {}", index + 1);
+                items.push(item(&is_present, &flag));
+                present.push((column.name.as_str(), name(&flag)));
+            }
+        }
+        layers.push(&quote::select(&items, &layers.from), true);
+
+        let record = if cells == Cells::Json {
+            let fields: Vec<_> =
+                node.schema.names().map(|column| (column, self.dialect.json_field("cast(line as json)", column))).collect();
+            let line = if node.sensitive.is_empty() || self.pipeline.raw_quarantine { "line" } else { WITHHELD };
+            format!(
+                "case when runi_sql.json_kind(runi_sql.json_value(line)) = 'object' then {} else {line} end",
+                self.record(&fields, &node.sensitive)
+            )
+        } else {
+            let cell =
+                |column: &Column| if cells == Cells::Text { name(&column.name) } else { shown(&name(&column.name), &column.ty, true) };
+            self.record(&node.schema.columns.iter().map(|column| (column.name.as_str(), cell(column))).collect::<Vec<_>>(), &node.sensitive)
+        };
+        self.records.insert(node.id, (table, record));
+        let rows = Rows { name: node.name.clone(), schema: node.schema.clone(), source: Some(node.id) };
+        if let Some(contract) = contract {
+            self.contract(&mut checks, contract, &rows, &present)?;
+            if contract.freshness.is_some() {
+                self.left_out(&format!("`@freshness` of `{}`", contract.name));
+            }
+            if contract.drift != runi_model::contract::DriftPolicy::default() {
+                self.left_out(&format!("`@drift` of `{}`", contract.name));
+            }
+        }
+        let rows = self.gate(&node.name, checks.query(layers, rows.columns(), true), &checks.rules, rows, "null", &[]);
+        self.nodes.insert(node.id, rows);
+        Ok(())
+    }
+
+    /// Fills the table of records.
+    fn load(&mut self, node: &Node, source: &SourceNode, table: &str) -> Expressed<Cells<'a>> {
+        let (location, stored) = (&source.location, table_at(&source.location.path));
+        let is_read = |path: String| {
+            let graph = Graph::new([(vec![(location.path.as_str(), location.format.record_format())], vec![]), (vec![], vec![path])]);
+            !graph.upstream(0).is_empty()
+        };
+        let mut sinks = self.selected.iter().flat_map(|pipeline| &pipeline.sinks);
+        let cells = match sinks.clone().find(|sink| table_at(&sink.location.path) == stored) {
+            Some(sink) if sink.route == Route::Invalid => return Err("a source that reads a quarantine".to_owned()),
+            Some(sink) => Cells::Written(sink),
+            None if sinks.any(|sink| is_read(sink.location.path.clone())) => {
+                return Err("a directory or a glob that contains the output of a selected scenario".to_owned());
+            }
+            None => match self.dialect.load(location, &node.schema.names().collect::<Vec<_>>()) {
+                Some((statements, query)) => {
+                    self.out.statements.extend(statements.map(Statement::Native));
+                    self.out.statements.push(Statement::Table { name: table.to_owned(), query });
+                    return Ok(match location.format {
+                        Format::Csv(_) => Cells::Text,
+                        Format::Json { .. } => Cells::Json,
+                        _ => Cells::Typed,
+                    });
+                }
+                None => Cells::Typed,
+            },
+        };
+        if let (true, Cells::Written(sink)) = (source.previous, cells) {
+            let columns: Vec<String> =
+                self.output_columns(sink)?.iter().map(|column| format!("{} {}", name(&column.name), column.ty)).collect();
+            self.out.statements.push(Statement::Native(format!("create table if not exists {stored} ({});", columns.join(", "))));
+        } else if cells == Cells::Typed {
+            let columns =
+                node.schema.columns.iter().map(|column| Ok(format!("{} {}", name(&column.name), self.dialect.type_name(&column.ty)?)));
+            let columns = columns.collect::<Expressed<Vec<_>>>()?.join(", ");
+            self.warn(&TABLE_TO_FILL, format!("load `{}` into this table first: create table {stored} ({columns})", location.path));
+        }
+        let query = format!("select row_number() over () as {}, {}\nfrom {stored}", name(ROW), quote::names(node.schema.names()));
+        self.out.statements.push(Statement::Table { name: table.to_owned(), query });
+        Ok(cells)
+    }
+}

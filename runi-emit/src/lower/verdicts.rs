@@ -1,0 +1,51 @@
+//! `@quality` and `@assert`, which end the script before it changes an output.
+
+use super::Lowering;
+use super::sinks::QUARANTINED;
+use crate::Expressed;
+use crate::quote;
+use crate::translate::{Scope, Seen};
+use runi_engine::sql::resolved::resolve_assertion;
+use runi_model::ir::NodeKind;
+
+impl Lowering<'_> {
+    pub(super) fn verdicts(&mut self) -> Expressed<()> {
+        let pipeline = self.pipeline;
+        for quality in &pipeline.quality {
+            let sources =
+                pipeline.nodes.iter().filter(|node| quality.of.map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id));
+            for source in sources.map(|node| &node.name) {
+                if let Some(limit) = quality.max_invalid {
+                    let all = format!("(select count(*) from {} where \"source\" = {})", self.qualified(QUARANTINED), quote::text(source));
+                    let read = self.count("read", source);
+                    let message = format!("more than {limit} of `{source}` is quarantined");
+                    self.require(format!("least({all}, {read}) * 1000000 <= {read} * {}", limit.ppm), &message);
+                }
+                if let Some(least) = quality.min_rows {
+                    self.require(
+                        format!("{} >= {least}", self.count("valid", source)),
+                        &format!("`{source}` has fewer than {least} valid rows"),
+                    );
+                }
+            }
+        }
+        for assert in &pipeline.asserts {
+            self.at(&assert.origin);
+            let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
+            let counts: Vec<String> = counts.iter().map(|(function, view)| self.count(function, view)).collect();
+            let condition = Scope::new(self.dialect, &counts, &Seen::default()).scalar(&condition)?;
+            self.require(condition, &format!("the assertion `{}` does not hold", assert.condition.title));
+        }
+        Ok(())
+    }
+
+    /// `function` is `read`, `valid`, `invalid` or `rows`.
+    fn count(&self, function: &str, view: &str) -> String {
+        let count = |view: &str| format!("(select count(*) from {})", self.qualified(view));
+        match function {
+            "read" => count(&format!("{view}:raw")),
+            "invalid" => format!("({} - {})", self.count("read", view), count(view)),
+            _ => count(view),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Writes the statements of all scenarios as one transaction.
+
+use crate::dialect::{Dialect, HELPERS};
+use crate::lower::{DELETED, Output, Scenario, Statement, TABLES};
+use crate::quote::{indented, name, names, one_line};
+use crate::{Gap, quote};
+use runi_model::ir::{VALID_FROM, VALID_TO, WriteMode};
+use std::collections::BTreeSet;
+
+pub(crate) fn write(scenarios: &[Scenario], gaps: &[Gap], dialect: &dyn Dialect) -> String {
+    let mut head = vec![format!("-- Written by `runi compile --emit sql` for {}.", dialect.name())];
+    head.push(format!("-- Run it in the directory of the workspace: {}", dialect.command()));
+    head.push(format!("-- The outputs are tables in the schema {TABLES}. If a statement fails, none of them changes."));
+    let keys: BTreeSet<&String> = scenarios.iter().filter_map(|scenario| scenario.key_variable.as_ref()).collect();
+    head.extend(keys.iter().map(|variable| format!("-- The environment variable {variable} must contain the key for masks.")));
+    if !gaps.is_empty() {
+        head.push("--\n-- What this script lacks:".to_owned());
+        head.extend(gaps.iter().map(|gap| format!("--   {gap}")));
+    }
+    let body = scenarios.iter().map(|scenario| statements(scenario, dialect)).collect::<Vec<_>>().join("\n\n");
+    let schemas = format!("create schema if not exists {TABLES};\ncreate schema if not exists {HELPERS};");
+    let mut parts = vec![head.join("\n"), dialect.begin().to_owned(), schemas];
+    parts.extend(used_helpers(dialect, &body));
+    parts.extend([body, "commit;\n".to_owned()]);
+    parts.join("\n\n")
+}
+
+/// A helper only calls those before it.
+fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
+    let mut used: Vec<String> = Vec::new();
+    for helper in dialect.helpers().trim().rsplit("\n\n") {
+        let call = helper.find(&format!("{HELPERS}.")).and_then(|start| helper.get(start..)?.split_inclusive('(').next());
+        if call.is_some_and(|call| body.contains(call) || used.iter().any(|user| user.contains(call))) {
+            used.insert(0, helper.to_owned());
+        }
+    }
+    used
+}
+
+fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
+    let Scenario { title, schema, is_sensitive, .. } = scenario;
+    let mut text = format!("-- {}\n-- {}\n\n", "=".repeat(100), one_line(title));
+    text += &format!("drop schema if exists {schema} cascade;\ncreate schema {schema};\n");
+    if *is_sensitive {
+        text += "\n-- The views and tables of this scenario have values without their masks, so they are temporary.";
+    }
+    let temporary = if *is_sensitive { "temporary " } else { "" };
+    for statement in &scenario.statements {
+        text.push('\n');
+        text.push_str(&match statement {
+            Statement::Comment(comment) => format!("-- {}", one_line(comment)),
+            Statement::Native(sql) => format!("{sql}\n"),
+            Statement::View { name, query } => format!("create {temporary}view {name} as\n{query};\n"),
+            Statement::Table { name, query } => {
+                // Statistics contain values, and are stored.
+                let statistics = dialect.analyze(name).filter(|_| !is_sensitive).unwrap_or_default();
+                format!("create {temporary}table {name} as\n{query};\n{statistics}")
+            }
+            Statement::Require { condition, message } => format!("{}\n", dialect.require(condition, &quote::text(&one_line(message)))),
+            Statement::Output(output) => format!("{}\n", publish(output)),
+        });
+    }
+    text.trim_end().to_owned()
+}
+
+fn publish(output: &Output) -> String {
+    let Output { table, rows, mode, .. } = output;
+    let columns = names(output.columns.iter().map(|column| column.name.as_str()));
+    let definitions: Vec<String> = output.columns.iter().map(|column| format!("{} {}", name(&column.name), column.ty)).collect();
+    let create = format!("create table if not exists {table} (\n{}\n);", indented(&definitions.join(",\n")));
+    let insert = format!("insert into {table} ({columns})\nselect {columns}\nfrom {rows} as added");
+    let same = |key: &String| {
+        let is_nullable = output.columns.iter().any(|column| column.name == *key && column.nullable);
+        format!("added.{0} {1} kept.{0}", name(key), if is_nullable { "is not distinct from" } else { "=" })
+    };
+    let same_key = mode.key().iter().map(same).collect::<Vec<_>>().join(" and ");
+    let deleted = name(DELETED);
+    match mode {
+        WriteMode::Append => format!("{create}\n{insert};"),
+        WriteMode::Replace { by, delete, .. } if by.is_empty() => {
+            let filter = if delete.is_some() { format!("\nwhere not {deleted}") } else { String::new() };
+            format!("drop table if exists {table};\n{create}\n{insert}{filter};")
+        }
+        WriteMode::Replace { order, .. } => {
+            let older =
+                order.as_deref().map(name).map(|order| format!(" and (kept.{order} > added.{order}) is not true")).unwrap_or_default();
+            format!(
+                "{create}\ndelete from {table} as kept\nwhere exists (select 1 from {rows} as added where {same_key}{older});\n\
+                 {insert}\nwhere not {deleted} and not exists (select 1 from {table} as kept where {same_key});"
+            )
+        }
+        WriteMode::History { by, .. } => format!("{create}\n{}", history(output, by)),
+    }
+}
+
+/// Sorts the old versions, their ends and the new rows of each key by time, and derives all versions again.
+fn history(output: &Output, by: &[String]) -> String {
+    let Output { table, rows, .. } = output;
+    let values = || output.columns.iter().map(|column| column.name.as_str()).filter(|column| ![VALID_FROM, VALID_TO].contains(column));
+    let (all, key) = (names(values()), names(by.iter().map(String::as_str).filter(|column| *column != VALID_FROM)));
+    let (deleted, from, to) = (name(DELETED), name(VALID_FROM), name(VALID_TO));
+    let changed: String =
+        values().map(name).map(|column| format!("\n      or {column} is distinct from lag({column}) over earlier")).collect();
+    format!(
+        r#"create temporary table "runi:versions" as
+with events as (
+  select {all}, {from}, {deleted}, 1 as "runi:rank" from {rows}
+  union all select {all}, {from}, false, 2 from {table}
+  union all select {all}, {to}, true, 3 from {table} where {to} is not null
+), ranked as (
+  select *, row_number() over (partition by {key}, {from} order by "runi:rank") as "runi:place"
+  from events
+), compared as (
+  select *, {deleted} or lag({deleted}, 1, true) over earlier{changed} as "runi:changed"
+  from ranked where "runi:place" = 1
+  window earlier as (partition by {key} order by {from})
+)
+select {all}, {from}, lead({from}) over (partition by {key} order by {from}) as {to}, {deleted}
+from compared where "runi:changed";
+delete from {table};
+insert into {table} ({all}, {from}, {to})
+select {all}, {from}, {to} from "runi:versions" where not {deleted};
+drop table "runi:versions";"#
+    )
+}

@@ -1,0 +1,188 @@
+//! The functions, aggregates and window functions that can be translated.
+
+use super::{Scope, cast, constant, is_float, is_nested, scale};
+use crate::{Expressed, quote};
+use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind};
+use runi_model::types::DataType;
+
+/// A whole number that is written out.
+fn number(scalar: &Scalar) -> Option<i32> {
+    constant(scalar)?.parse().ok()
+}
+
+impl Scope<'_> {
+    fn list(&self, args: &[Scalar]) -> Expressed<String> {
+        Ok(args.iter().map(|arg| self.scalar(arg)).collect::<Expressed<Vec<_>>>()?.join(", "))
+    }
+
+    pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> Expressed<String> {
+        let refused = || {
+            let types: Vec<String> = args.iter().map(|arg| arg.ty.to_string()).collect();
+            format!("the call `{name}({})`", types.join(", "))
+        };
+        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+        let is_time = |value: &Scalar| matches!(value.ty, DataType::Date | DataType::Timestamp { .. });
+        let type_name = self.dialect.type_name(ty)?;
+        Ok(match (name, args) {
+            ("not", [value]) => format!("(not {})", self.scalar(value)?),
+            ("negative", [value]) if ty.is_numeric() => self.dialect.fit(format!("(- {})", self.scalar(value)?), ty),
+            (_, [value]) if name.starts_with("is ") => format!("({} {name})", self.scalar(value)?),
+            ("between", [value, low, high]) => {
+                format!("({} between {} and {})", self.compared(value, true)?, self.operand(low)?, self.operand(high)?)
+            }
+            ("in", [value, list @ ..]) if !list.is_empty() => format!("({} in ({}))", self.compared(value, false)?, self.list(list)?),
+            // DuckDB has no escape character by default, and the databases differ if a pattern ends with one.
+            ("like", [text, pattern]) if constant(pattern).is_some_and(|pattern| !pattern.ends_with('\\')) => {
+                format!("({} like {} escape '\\')", self.value(text)?, self.scalar(pattern)?)
+            }
+            ("ilike", [text, pattern]) if constant(pattern).is_some_and(|pattern| pattern.is_ascii() && !pattern.contains('\\')) => {
+                format!("({} ilike {})", self.value(text)?, self.scalar(pattern)?)
+            }
+            ("regexp_like", [text, pattern]) => self.search(text, pattern)?,
+            ("coalesce" | "nvl", _) => plain("coalesce")?,
+            ("nullif", _) if !is_nested(ty) => plain(name)?,
+            ("greatest" | "least", _) => {
+                format!("{name}({})", args.iter().map(|arg| self.compared(arg, true)).collect::<Expressed<Vec<_>>>()?.join(", "))
+            }
+            ("abs" | "ceil" | "floor" | "trunc", [_]) if ty.is_numeric() => self.typed(&plain(name)?, ty)?,
+            ("round", [value, places @ ..]) => {
+                let places = places.first().map_or(Some(0), number).filter(|places| places.unsigned_abs() <= 22).ok_or_else(refused)?;
+                let (sql, factor) = (self.scalar(value)?, format!("cast('1e{places}' as double precision)"));
+                match value.ty {
+                    DataType::Float64 if places == 0 => format!("runi_sql.round({sql})"),
+                    DataType::Float64 => format!("(runi_sql.round({sql} * {factor}) / {factor})"),
+                    DataType::Decimal { .. } => self.typed(&format!("round({sql}, {places})"), ty)?,
+                    _ => return Err(refused()),
+                }
+            }
+            ("lower" | "upper", [_]) if on_texts => plain(&format!("runi_sql.{name}"))?,
+            ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if on_texts => {
+                // DuckDB would also remove other kinds of spaces.
+                let set = set.first().map_or_else(|| Ok("' '".to_owned()), |set| self.scalar(set))?;
+                let side = if name == "btrim" {
+                    "both"
+                } else if name == "ltrim" {
+                    "leading"
+                } else {
+                    "trailing"
+                };
+                format!("trim({side} {set} from {})", self.value(text)?)
+            }
+            ("character_length", [_]) if on_texts => self.typed(&plain("length")?, ty)?,
+            ("strpos", [_, _]) if on_texts => self.typed(&plain(name)?, ty)?,
+            ("concat" | "concat_ws" | "starts_with" | "md5" | "translate", _) if on_texts => plain(name)?,
+            ("replace", [_, old, _]) if on_texts && constant(old).is_some_and(|old| !old.is_empty()) => plain(name)?,
+            ("contains", [_, _]) if on_texts => format!("({} > 0)", plain("strpos")?),
+            ("ends_with", [text, end]) if on_texts => format!("(right({0}, length({1})) = {1})", self.value(text)?, self.value(end)?),
+            ("left" | "right", [text, count]) => format!("{name}({}, {})", self.value(text)?, number(count).ok_or_else(refused)?),
+            ("substr", [text, start, length @ ..]) => {
+                let (text, start) = (self.value(text)?, number(start).filter(|start| *start > 0).ok_or_else(refused)?);
+                match length.first() {
+                    None => format!("substr({text}, {start})"),
+                    Some(length) => {
+                        format!("substr({text}, {start}, {})", number(length).filter(|length| *length >= 0).ok_or_else(refused)?)
+                    }
+                }
+            }
+            ("split_part", [text, separator, index]) if constant(separator).is_some_and(|separator| !separator.is_empty()) => {
+                let (text, index) = (self.value(text)?, number(index).filter(|index| *index != 0).ok_or_else(refused)?);
+                format!("case when {text} is not null then split_part({text}, {}, {index}) end", self.scalar(separator)?)
+            }
+            ("date_part", [part, value]) if is_time(value) => {
+                let part = constant(part).map(str::to_lowercase).ok_or_else(refused)?;
+                let sql = format!("date_part({}, {})", quote::text(&part), self.scalar(value)?);
+                match part.as_str() {
+                    "year" | "quarter" | "month" | "week" | "day" | "doy" | "dow" | "hour" | "minute" => self.typed(&sql, ty)?,
+                    "second" => self.typed(&format!("floor({sql})"), ty)?,
+                    _ => return Err(format!("the part `{part}` of a time")),
+                }
+            }
+            ("date_trunc", [part, value]) if is_time(value) => {
+                let known = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
+                constant(part).filter(|part| known.contains(&part.to_lowercase().as_str())).ok_or_else(refused)?;
+                self.typed(&plain(name)?, ty)?
+            }
+            ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
+            ("now", []) => self.typed("now()", ty)?,
+            ("current_date", []) => "current_date".to_owned(),
+            ("get_field", [value, path @ ..]) => {
+                let (mut sql, mut at) = (self.scalar(value)?, &value.ty);
+                for key in path {
+                    let (DataType::Struct(fields), Some(key)) = (at, constant(key)) else { return Err(refused()) };
+                    at = fields.iter().find(|(field, _)| field == key).map(|(_, ty)| ty).ok_or_else(refused)?;
+                    sql = self.dialect.struct_field(&sql, key, &self.dialect.type_name(at)?, is_nested(at));
+                }
+                sql
+            }
+            ("array_element", [list, index]) => {
+                let index = number(index).filter(|index| *index != 0).ok_or_else(refused)?;
+                self.dialect.list_item(&self.scalar(list)?, index, &type_name, is_nested(ty))
+            }
+            _ => return Err(refused()),
+        })
+    }
+
+    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> Expressed<String> {
+        let name = call.name.as_str();
+        let order = if call.order.is_empty() { String::new() } else { format!(" order by {}", self.sort_keys(&call.order)?) };
+        let mut suffix =
+            call.filter.as_ref().map_or(Ok(String::new()), |rows| self.scalar(rows).map(|rows| format!(" filter (where {rows})")))?;
+        if let Some(window) = &call.over {
+            if call.distinct {
+                return Err("`distinct` in a window function".to_owned());
+            }
+            let partition = window.partition.iter().map(|key| self.compared(key, false)).collect::<Expressed<Vec<_>>>()?.join(", ");
+            let mut keys = window.order.clone();
+            if window.frame.starts_with("range") && window.frame.contains(|character: char| character.is_ascii_digit()) {
+                // The end of a frame may be outside of the key's type.
+                for key in keys.iter_mut().filter(|key| key.value.ty.is_integer()) {
+                    let kind = ScalarKind::Cast(Box::new(key.value.clone()));
+                    key.value = Scalar { ty: DataType::Decimal { precision: 38, scale: 0 }, can_fail: false, kind };
+                }
+            }
+            let clauses = [("partition by ", partition), ("order by ", self.sort_keys(&keys)?), ("", window.frame.clone())];
+            let clauses: Vec<String> =
+                clauses.iter().filter(|(_, sql)| !sql.is_empty()).map(|(word, sql)| format!("{word}{sql}")).collect();
+            suffix += &format!(" over ({})", clauses.join(" "));
+        }
+        let of = |name: &str, args: &str| format!("{name}({}{args}{order}){suffix}", if call.distinct { "distinct " } else { "" });
+        let is_window = call.over.is_some();
+        let refused = || format!("this call of `{name}`");
+        match (name, call.args.as_slice()) {
+            ("count", [value]) if constant(value).is_some() && !call.distinct => Ok(of(name, "*")),
+            ("count", [value]) if !call.distinct => Ok(of(name, &self.value(value)?)),
+            ("count" | "bool_and" | "bool_or", [value]) => Ok(of(name, &self.compared(value, false)?)),
+            ("min" | "max", [value]) if value.ty == DataType::Boolean => {
+                Ok(of(if name == "min" { "bool_and" } else { "bool_or" }, &self.value(value)?))
+            }
+            ("min" | "max", [value]) => Ok(of(name, &self.compared(value, true)?)),
+            ("sum" | "avg", [value]) if value.ty.is_numeric() => {
+                let sql = if is_float(&value.ty) { self.typed(&self.value(value)?, &DataType::Float64)? } else { self.value(value)? };
+                let (sum, count) = (of("sum", &sql), of("count", &sql));
+                match (name, ty) {
+                    ("sum", _) => self.typed(&sum, ty),
+                    (_, DataType::Decimal { scale: places, .. }) => {
+                        self.typed(&self.dialect.divide_decimals((&sum, scale(&value.ty)), (&count, 0), *places), ty)
+                    }
+                    _ => Ok(format!("({} / {count})", self.typed(&sum, &DataType::Float64)?)),
+                }
+            }
+            ("stddev" | "stddev_pop" | "var" | "var_pop", [value]) => {
+                let name = if name.ends_with("_pop") { name.to_owned() } else { format!("{name}_samp") };
+                Ok(of(&name, &self.typed(&self.value(value)?, &DataType::Float64)?))
+            }
+            ("string_agg", [value, separator]) if value.ty.is_textual() && constant(separator).is_some() => {
+                Ok(of(name, &format!("{}, {}", self.compared(value, true)?, self.scalar(separator)?)))
+            }
+            ("row_number" | "rank" | "dense_rank" | "percent_rank" | "cume_dist", []) => self.typed(&of(name, ""), ty),
+            ("ntile", [count]) => self.typed(&of(name, &number(count).ok_or_else(refused)?.to_string()), ty),
+            ("first_value" | "last_value" | "lag" | "lead", [value]) if is_window => Ok(of(name, &self.value(value)?)),
+            ("lag" | "lead" | "nth_value", [value, count]) if is_window => {
+                let count = number(count).filter(|count| *count > 0).ok_or_else(refused)?;
+                Ok(of(name, &format!("{}, {count}", self.value(value)?)))
+            }
+            _ => Err(refused()),
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Translates expressions by their meaning. Everything that is not listed here is refused.
+//!
+//! Each result can be an operand: operators come with their parentheses. It has the type that Runi gives it.
+
+mod casts;
+mod functions;
+mod pattern;
+mod select;
+
+pub(crate) use casts::{cast, literal};
+pub(crate) use pattern::matches;
+
+use crate::dialect::Dialect;
+use crate::{Expressed, quote};
+use runi_engine::sql::resolved::{Scalar, ScalarKind, SortKey};
+use runi_model::types::DataType;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// Some translations repeat an operand, so nested ones could grow without bounds.
+const MAX_LENGTH: usize = 1 << 20;
+
+/// What an expression can read.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) dialect: &'a dyn Dialect,
+    /// The SQL of each column.
+    pub(crate) columns: &'a [String],
+    pub(crate) outer: Option<&'a Scope<'a>>,
+    /// The name of each view in the `select`, and in the database.
+    pub(crate) views: &'a [(String, String)],
+    pub(crate) seen: &'a Seen,
+}
+
+/// What a translation has met so far.
+#[derive(Default)]
+pub(crate) struct Seen {
+    /// The positions of the columns that an expression without subqueries reads.
+    pub(crate) columns: RefCell<BTreeSet<usize>>,
+    aliases: RefCell<BTreeSet<String>>,
+}
+
+/// Removes the parentheses of an operator.
+pub(crate) fn bare(sql: &str) -> &str {
+    let is_operator = !sql.starts_with("(select");
+    sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')')).filter(|_| is_operator).unwrap_or(sql)
+}
+
+pub(crate) fn is_nested(ty: &DataType) -> bool {
+    matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))
+}
+
+fn is_float(ty: &DataType) -> bool {
+    matches!(ty, DataType::Float32 | DataType::Float64)
+}
+
+fn constant(scalar: &Scalar) -> Option<&str> {
+    if let ScalarKind::Literal(text) = &scalar.kind { text.as_deref() } else { None }
+}
+
+/// The operands of a chain of `and` or of `or`.
+fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
+    let (mut open, mut parts) = (vec![scalar], Vec::new());
+    while let Some(part) = open.pop() {
+        match &part.kind {
+            ScalarKind::Binary(left, inner, right) if inner == op => open.extend([&**right, &**left]),
+            _ => parts.push(part),
+        }
+    }
+    parts
+}
+
+fn scale(ty: &DataType) -> i8 {
+    if let DataType::Decimal { scale, .. } = ty { *scale } else { 0 }
+}
+
+impl<'a> Scope<'a> {
+    pub(crate) fn new(dialect: &'a dyn Dialect, columns: &'a [String], seen: &'a Seen) -> Self {
+        Self { dialect, columns, outer: None, views: &[], seen }
+    }
+
+    pub(crate) fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
+        let ty = &scalar.ty;
+        self.dialect.type_name(ty)?;
+        let sql = match &scalar.kind {
+            ScalarKind::Column { depth, index } => {
+                self.seen.columns.borrow_mut().insert(*index);
+                let scope = std::iter::successors(Some(self), |scope| scope.outer).nth(*depth);
+                scope.and_then(|scope| scope.columns.get(*index)).cloned().ok_or("this column")?
+            }
+            ScalarKind::Literal(None) if *ty == DataType::Null => "null".to_owned(),
+            ScalarKind::Literal(Some(text)) if ty.is_textual() && !text.contains('\0') => quote::text(text),
+            ScalarKind::Literal(text) => literal(self.dialect, text.as_deref(), ty)?,
+            ScalarKind::Cast(value) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
+            ScalarKind::TryCast(value) => casts::try_cast(self.dialect, &self.value(value)?, &value.ty, ty)?,
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => self.chain(scalar, op)?,
+            ScalarKind::Binary(left, op, right) => self.binary(left, op, right, ty)?,
+            ScalarKind::Call(name, args) => self.call(name, args, ty)?,
+            ScalarKind::Case(arms, otherwise) => {
+                let mut sql = "case".to_owned();
+                for (when, then) in arms {
+                    sql += &format!(" when {} then {}", bare(&self.scalar(when)?), bare(&self.scalar(then)?));
+                }
+                if let Some(otherwise) = otherwise {
+                    sql += &format!(" else {}", bare(&self.scalar(otherwise)?));
+                }
+                sql + " end"
+            }
+            ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
+            ScalarKind::Exists(query) => format!("(exists {})", self.subquery(query)?),
+            ScalarKind::In(value, query) => format!("({} in {})", self.compared(value, false)?, self.subquery(query)?),
+            ScalarKind::Subquery(query) => self.subquery(query)?,
+        };
+        if sql.len() > MAX_LENGTH { Err("an expression of this size".to_owned()) } else { Ok(sql) }
+    }
+
+    /// For places where nothing else tells the type of a literal.
+    pub(crate) fn value(&self, scalar: &Scalar) -> Expressed<String> {
+        let sql = self.scalar(scalar)?;
+        let is_untyped = matches!(scalar.kind, ScalarKind::Literal(_)) && !sql.starts_with("cast(");
+        if is_untyped { self.typed(&sql, &scalar.ty) } else { Ok(sql) }
+    }
+
+    /// For places where another operand tells the type, so that a number needs no cast.
+    fn operand(&self, scalar: &Scalar) -> Expressed<String> {
+        match constant(scalar) {
+            Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => Ok(text.to_owned()),
+            _ => self.scalar(scalar),
+        }
+    }
+
+    fn typed(&self, sql: &str, ty: &DataType) -> Expressed<String> {
+        Ok(self.dialect.fit(format!("cast({} as {})", bare(sql), self.dialect.type_name(ty)?), ty))
+    }
+
+    /// A value that is compared with others, for equality or by order.
+    fn compared(&self, scalar: &Scalar, by_order: bool) -> Expressed<String> {
+        if is_nested(&scalar.ty) {
+            return Err("a comparison of lists or structs".to_owned());
+        }
+        let sql = self.value(scalar)?;
+        Ok(if by_order && scalar.ty.is_textual() { self.dialect.by_code_points(sql) } else { sql })
+    }
+
+    fn sort_keys(&self, keys: &[SortKey]) -> Expressed<String> {
+        let key = |key: &SortKey| {
+            let (direction, nulls) = (if key.ascending { "" } else { " desc" }, if key.nulls_first { "first" } else { "last" });
+            Ok(format!("{}{direction} nulls {nulls}", self.compared(&key.value, true)?))
+        };
+        Ok(keys.iter().map(key).collect::<Expressed<Vec<_>>>()?.join(", "))
+    }
+
+    /// Runi does not evaluate a part in rows where an earlier one decides. The databases only promise that for `case`.
+    fn chain(&self, scalar: &Scalar, op: &str) -> Expressed<String> {
+        let parts = parts(scalar, op).into_iter().map(|part| Ok((self.scalar(part)?, part.can_fail))).collect::<Expressed<Vec<_>>>()?;
+        let all = parts.iter().map(|(sql, _)| sql.as_str()).collect::<Vec<_>>().join(&format!(" {op} "));
+        let guarded = parts.iter().rposition(|(_, can_fail)| *can_fail).unwrap_or(0);
+        let decides = op == "or";
+        let arms: String = parts.iter().take(guarded).map(|(sql, _)| format!(" when {sql} is {decides} then {decides}")).collect();
+        Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
+    }
+
+    fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
+        let is_time = |ty: &DataType| matches!(ty, DataType::Date | DataType::Timestamp { .. });
+        match op {
+            "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
+                Ok(format!("({} {op} {})", self.compared(left, op.starts_with(['<', '>']))?, self.operand(right)?))
+            }
+            "||" if left.ty.is_textual() && right.ty.is_textual() => Ok(format!("({} || {})", self.value(left)?, self.scalar(right)?)),
+            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => self.arithmetic(left, op, right, ty),
+            "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
+                let interval = quote::text(constant(right).ok_or("an interval that is not a constant")?);
+                self.typed(&format!("({} {op} interval {interval})", self.scalar(left)?), ty)
+            }
+            "-" if left.ty == DataType::Date && right.ty == DataType::Date && ty.is_integer() => {
+                self.typed(&format!("({} - {})", self.scalar(left)?, self.scalar(right)?), ty)
+            }
+            "~" => self.search(left, right),
+            "!~" => Ok(format!("(not {})", self.search(left, right)?)),
+            _ => Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
+        }
+    }
+
+    fn arithmetic(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
+        let (a, b) = (self.scalar(left)?, if *ty == DataType::Int64 { self.operand(right)? } else { self.scalar(right)? });
+        match (ty, op) {
+            (DataType::Decimal { scale: places, .. }, "/") => {
+                self.typed(&self.dialect.divide_decimals((&a, scale(&left.ty)), (&b, scale(&right.ty)), *places), ty)
+            }
+            // DuckDB would compute small decimals with 18 digits only.
+            (DataType::Decimal { .. }, _) => {
+                let wide = if op == "*" { scale(&left.ty) } else { scale(ty) };
+                self.typed(&format!("(cast({} as decimal(38, {wide})) {op} {b})", bare(&a)), ty)
+            }
+            (DataType::Float64, "/") => Ok(format!("runi_sql.divide({}, {})", bare(&a), bare(&b))),
+            (DataType::Float32, "/") => self.typed(&format!("runi_sql.divide({}, {})", bare(&a), bare(&b)), ty),
+            (DataType::Float32 | DataType::Float64, "%") | (DataType::UInt64, "/") => Err(format!("`{op}` for the type `{ty}`")),
+            (_, "/") => Ok(self.dialect.fit(self.dialect.divide_whole(&a, &b), ty)),
+            _ => Ok(self.dialect.fit(format!("({a} {op} {b})"), ty)),
+        }
+    }
+
+    fn search(&self, text: &Scalar, pattern: &Scalar) -> Expressed<String> {
+        matches(self.dialect, &self.value(text)?, constant(pattern).ok_or("a pattern that is not a constant")?)
+    }
+}

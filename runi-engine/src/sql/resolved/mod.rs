@@ -1,0 +1,107 @@
+//! SQL as plain trees, in which all names are resolved and all casts are explicit. Translators to other dialects start from these.
+
+mod convert;
+
+pub use convert::{resolve_assertion, resolve_expr, resolve_query};
+
+use runi_model::types::DataType;
+
+/// An expression with its type.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Scalar {
+    /// `Unknown` if contracts have no such type.
+    pub ty: DataType,
+    /// Whether the evaluation can fail for some rows.
+    pub can_fail: bool,
+    pub kind: ScalarKind,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum ScalarKind {
+    /// A column of the input, by position. With a `depth` above 0, it belongs to a query that is so many levels further out.
+    Column {
+        depth: usize,
+        index: usize,
+    },
+    /// `None` is null. Times are written as in ISO 8601, and intervals as `1 months 2 days 3 microseconds`.
+    Literal(Option<String>),
+    Cast(Box<Scalar>),
+    TryCast(Box<Scalar>),
+    /// The operator is written as in SQL, in lower case.
+    Binary(Box<Scalar>, String, Box<Scalar>),
+    /// A function, or one of `not`, `negative`, `between`, `in`, `like`, `ilike`, and tests such as `is null`.
+    Call(String, Vec<Scalar>),
+    /// The conditions with their results, and the result for all other rows.
+    Case(Vec<(Scalar, Scalar)>, Option<Box<Scalar>>),
+    /// An aggregate or a window function.
+    Aggregate(Box<Aggregate>),
+    Exists(Box<Relation>),
+    In(Box<Scalar>, Box<Relation>),
+    Subquery(Box<Relation>),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Aggregate {
+    pub name: String,
+    pub args: Vec<Scalar>,
+    pub distinct: bool,
+    pub filter: Option<Scalar>,
+    pub order: Vec<SortKey>,
+    pub over: Option<Window>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Window {
+    pub partition: Vec<Scalar>,
+    pub order: Vec<SortKey>,
+    /// Such as `rows between 2 preceding and current row`.
+    pub frame: String,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct SortKey {
+    pub value: Scalar,
+    pub ascending: bool,
+    pub nulls_first: bool,
+}
+
+/// A query, or a part of one.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Relation {
+    /// The names need not be unique.
+    pub columns: Vec<(String, DataType)>,
+    pub kind: RelationKind,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum RelationKind {
+    View(String),
+    /// A `select` without `from` reads one row without columns.
+    Values(Vec<Vec<Scalar>>),
+    Alias(Box<Relation>, String),
+    Project(Box<Relation>, Vec<Scalar>),
+    Filter(Box<Relation>, Scalar),
+    /// The keys and the aggregates, which are its columns in this order.
+    Group(Box<Relation>, Vec<Scalar>, Vec<Scalar>),
+    /// Adds a column for each window function.
+    Window(Box<Relation>, Vec<Scalar>),
+    /// The conditions read the columns of the left side, followed by those of the right side.
+    Join(Box<Relation>, JoinKind, Box<Relation>, Vec<Scalar>),
+    Sort(Box<Relation>, Vec<SortKey>),
+    /// The number of rows that are skipped, and the maximum number of rows.
+    Limit(Box<Relation>, usize, Option<usize>),
+    Distinct(Box<Relation>),
+    UnionAll(Vec<Relation>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JoinKind {
+    Inner,
+    Left,
+    Right,
+    Full,
+    /// The rows of the left side that have a partner.
+    Semi,
+    /// The rows of the left side that have none.
+    Anti,
+}
