@@ -92,7 +92,7 @@ def entry(row):
 def written(root, path):
     """The rows that Runi has written."""
     if path.startswith(".runi/quarantine/"):
-        return [row for file in sorted((root / path).glob("*.jsonl"))[-1:] for row in written(file.parent, file.name)]
+        return [row for file in (root / path).glob("*.jsonl") for row in written(file.parent, file.name)]
     if path.endswith(".jsonl"):
         return [read_json(line) for line in (root / path).read_text().split("\n") if line]
     if path.endswith(".csv"):
@@ -124,6 +124,7 @@ def differences(database, paths, expected):
 
 def compare(space, databases, *, run=(), emit=()):
     """Runs Runi and both scripts, and compares all outputs."""
+    shutil.rmtree(space.root / ".runi/quarantine", ignore_errors=True)
     space.run("run", *run)
     pipelines = json.loads(subprocess.run([space.runi, "compile", "--emit", "json"], cwd=space.root, capture_output=True).stdout)
     paths = {sink["location"]["path"] for pipeline in pipelines for sink in pipeline["sinks"]}
