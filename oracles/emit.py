@@ -112,8 +112,8 @@ def row_texts(rows):
     return Counter(", ".join(f"{name}: {text(value)}" for name, value in sorted(row.items()) if value is not None) for row in rows)
 
 
-def differences(database, paths, expected):
-    tables = database.tables()
+def differences(database, paths, expected, inputs):
+    tables = {path: rows for path, rows in database.tables().items() if path not in inputs}
     assert paths <= tables.keys(), f"{database.dialect} lacks {paths - tables.keys()}"
     for path, rows in tables.items():
         ours, theirs = expected(path), row_texts(rows)
@@ -122,17 +122,18 @@ def differences(database, paths, expected):
             yield f"{database.dialect}: {path}\n  Runi:\n    {only(ours, theirs)}\n  script:\n    {only(theirs, ours)}"
 
 
-def compare(space, databases, *, run=(), emit=()):
+def compare(space, databases, *, run=(), emit=(), only=(), inputs=()):
     """Runs Runi and both scripts, and compares all outputs."""
-    shutil.rmtree(space.root / ".runi/quarantine", ignore_errors=True)
-    space.run("run", *run)
+    for scenario in only or [""]:
+        shutil.rmtree(space.root / ".runi/quarantine" / scenario, ignore_errors=True)
+    space.run("run", *only, *run)
     pipelines = json.loads(subprocess.run([space.runi, "compile", "--emit", "json"], cwd=space.root, capture_output=True).stdout)
     paths = {sink["location"]["path"] for pipeline in pipelines for sink in pipeline["sinks"]}
     expected = lru_cache(lambda path: row_texts(written(space.root, path)))
 
     def check(database):
-        done = database.run(database.emit(*emit))
-        return [f"{database.dialect}: {done.stderr[:1500]}"] if done.returncode else list(differences(database, paths, expected))
+        done = database.run(database.emit(*only, *emit))
+        return [f"{database.dialect}: {done.stderr[:1500]}"] if done.returncode else list(differences(database, paths, expected, inputs))
 
     with ThreadPoolExecutor() as threads:
         found = sum(threads.map(check, databases), [])
@@ -176,6 +177,32 @@ def every_construct(args, root):
             done = database.run(script, **settings)
             assert done.returncode and message in done.stderr, f"{database.dialect}: {message}: {done.stderr}"
         assert repr(database.tables()) == before
+    return note
+
+
+def everyday(args, root):
+    space, databases = prepare(args, root, HERE / "everyday")
+    stock = {"item": ["nut", "nut", "bolt", None], "version": [2, 1, None, 1], "amount": pyarrow.array([1, 2, -3, 4], "int8")}
+    pyarrow.parquet.write_table(pyarrow.table(stock), root / "data/stock.parquet")
+    # The rows of the tables that the user of PostgreSQL has to fill.
+    filled = {
+        "data/stock.parquet": "('nut', 2, 1), ('nut', 1, 2), ('bolt', null, -3), (null, 1, 4)",
+        "data/parts/**/*.csv": "('nut', 1, 1), ('bolt', 1, -2), ('nut', 1, 3), ('gear', 1, 4)",
+    }
+    duck, postgres = databases
+    tables = dict(re.findall(r"load `(.*)` into this table first: (.*)", postgres.emit()))
+    fill = "".join(f'{tables[path]}; insert into runi_data."{path}" values {rows};' for path, rows in filled.items())
+    assert postgres.run(f"create schema runi_data; {fill}").returncode == 0
+    note = compare(space, databases, inputs=filled)
+    shutil.copy(root / "data/later_stock.csv", root / "data/stock.csv")
+    compare(space, databases, only=["merge", "sums"], inputs=filled)
+    assert ":raw" not in duck.run("select table_name from information_schema.tables;").stdout
+
+    # The script must not round a value, or miss one that is in a path.
+    pyarrow.parquet.write_table(pyarrow.table(stock | {"amount": [1.5] * 4}), root / "data/stock.parquet")
+    assert "has values that are not `int8`" in duck.run(duck.emit("parquet")).stderr
+    space.write("data/parts/version=2/5.csv", "item,amount\npin,1\n")
+    assert "named after a column" in duck.run(duck.emit("glob")).stderr
     return note
 
 
@@ -227,4 +254,4 @@ if __name__ == "__main__":
     parser.add_argument("--duckdb", required=True, help="the client")
     parser.add_argument("--all-queries", action="store_true", help="instead of each fifth one")
     parser.add_argument("tests", nargs="*")
-    run_together("emitted SQL", [flights, trades, every_construct, queries], parser.parse_args())
+    run_together("emitted SQL", [flights, trades, every_construct, everyday, queries], parser.parse_args())

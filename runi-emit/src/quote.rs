@@ -5,7 +5,7 @@
 /// PostgreSQL cuts longer names without an error.
 const NAME_BYTES: usize = 63;
 
-fn is_unprintable(character: char) -> bool {
+pub(crate) fn is_unprintable(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -82,8 +82,9 @@ fn publish(output: &Output) -> String {
             format!("drop table if exists {table};\n{create}\n{insert}{filter};")
         }
         WriteMode::Replace { order, .. } => {
-            let older =
-                order.as_deref().map(name).map(|order| format!(" and (kept.{order} > added.{order}) is not true")).unwrap_or_default();
+            // Null is older than each value.
+            let older = |order: String| format!(" and (kept.{order} is null or kept.{order} <= added.{order})");
+            let older = order.as_deref().map(name).map(older).unwrap_or_default();
             format!(
                 "{create}\ndelete from {table} as kept\nwhere exists (select 1 from {rows} as added where {same_key}{older});\n\
                  {insert}\nwhere not {deleted} and not exists (select 1 from {table} as kept where {same_key});"

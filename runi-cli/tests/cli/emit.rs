@@ -43,7 +43,7 @@ fn a_source_that_the_database_cannot_read_names_its_table() {
     let space = Space::rows_with(ROWS, &[("type=csv, path=\"data/rows.csv\"", "type=parquet, path=\"data/rows.parquet\"")]);
     let table = r#"create table runi_data."data/rows.parquet" ("id" bigint, "name" text)"#;
     space.runi(&POSTGRES).exits(0).stderr_has(&["warning[W1705]: features/copy.dsl:5", table]).stdout_has(&[table]);
-    space.runi(&DUCKDB).exits(0).stdout_has(&["read_parquet('./data/rows.parquet')"]);
+    space.runi(&DUCKDB).exits(0).stdout_has(&["read_parquet('./data/rows.parquet'"]);
 }
 
 #[test]
@@ -51,4 +51,20 @@ fn sql_and_its_dialect_need_each_other() {
     let space = Space::rows(ROWS);
     space.runi(&["compile", "--emit", "sql"]).exits(2).stderr_has(&["--dialect"]);
     space.runi(&["compile", "--dialect", "duckdb"]).exits(2).stderr_has(&["add `--emit sql`"]);
+}
+
+#[test]
+fn a_path_that_psql_would_split_is_not_given_to_it() {
+    let space = Space::rows_with(ROWS, &[("data/rows.csv", "data/a ; drop schema public; --\u{2028}.csv")]);
+    let script = space.runi(&POSTGRES).exits(0).stderr_has(&["warning[W1705]"]).stdout;
+    assert!(!script.contains("\\copy"), "{script}");
+}
+
+#[test]
+fn an_output_that_is_read_with_other_nulls_is_refused() {
+    let space = Space::rows(ROWS);
+    let reader = "Feature: Readers\n\nScenario: Read\n  @source(type=csv, path=\"out/rows.csv\", contract=Row, nulls=\"Ann\") as rows\n  \
+                  @sink(type=csv, path=\"out/again.csv\")\n";
+    space.write("features/read.dsl", reader);
+    space.runi(&DUCKDB).exits(1).stderr_has(&["error[E1701]: features/read.dsl:4", "other settings"]);
 }

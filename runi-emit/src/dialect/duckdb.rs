@@ -9,6 +9,25 @@ use runi_model::types::DataType;
 #[derive(Debug, Clone, Copy)]
 pub struct DuckDb;
 
+/// The files at a path, after the statements that find those of a glob.
+fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
+    if !path.contains(['*', '?', '[']) {
+        return (None, text(path));
+    }
+    // A name that starts with `.` or `_` is skipped, unless the pattern starts it that way.
+    let named: String =
+        path.split('/').filter(|name| name.starts_with(['.', '_'])).map(|name| format!(" and not (n glob {})", text(name))).collect();
+    let listing = format!(
+        "set variable runi_files = (select list(file order by file) from glob({})\n  \
+         where len(list_filter(string_split(file, '/'), lambda n: left(n, 1) in ('.', '_'){named})) = 0);",
+        text(path)
+    );
+    let in_path = columns.iter().map(|column| regex_syntax::escape(column)).collect::<Vec<_>>().join("|");
+    let is_plain = format!("not regexp_matches(array_to_string(getvariable('runi_files'), ' '), {})", text(&format!("/(?:{in_path})=")));
+    let message = text(&format!("`{path}` must match a file, and no directory may be named after a column"));
+    (Some(format!("{listing}\n{}", DuckDb.require(&is_plain, &message))), "getvariable('runi_files')".to_owned())
+}
+
 impl Dialect for DuckDb {
     fn name(&self) -> &'static str {
         "DuckDB 2.0 or later"
@@ -41,7 +60,10 @@ impl Dialect for DuckDb {
     }
 
     fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
-        let path = text(&local_files(location)?);
+        let (listing, path) = files(&local_files(location)?, columns);
+        // DuckDB would take columns from the names of directories, and expect the columns of the first file in all.
+        let path = format!("{path}, hive_partitioning = false");
+        let by_name = if listing.is_some() { ", union_by_name = true" } else { "" };
         let compression = |compression: Compression| match compression {
             Compression::Auto => "'auto'",
             Compression::None => "'none'",
@@ -51,7 +73,7 @@ impl Dialect for DuckDb {
         let rows = match &location.format {
             Format::Csv(csv) => {
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
-                let names = if csv.header { String::new() } else { format!(", names = [{}]", texts(columns.iter().copied())) };
+                let names = if csv.header { by_name.to_owned() } else { format!(", names = [{}]", texts(columns.iter().copied())) };
                 format!(
                     "read_csv({path}, all_varchar = true, header = {}{names}, skip = 0, comment = '',\n  delim = {delimiter}, quote = {quote}, \
                      escape = {quote}, nullstr = [{}], allow_quoted_nulls = false, compression = {})",
@@ -65,10 +87,10 @@ impl Dialect for DuckDb {
                  delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\nwhere trim(line, ' ' || chr(9)) <> ''",
                 compression(*chosen),
             ),
-            Format::Parquet { .. } => format!("read_parquet({path})"),
+            Format::Parquet { .. } => format!("read_parquet({path}{by_name})"),
             Format::Arrow | Format::Delta | Format::Postgres { .. } => return None,
         };
-        Some((None, format!("select row_number() over () as {}, *\nfrom {rows}", quote::name(ROW))))
+        Some((listing, format!("select row_number() over () as {}, *\nfrom {rows}", quote::name(ROW))))
     }
 
     fn type_name(&self, ty: &DataType) -> Expressed<String> {

@@ -90,3 +90,40 @@ create or replace macro runi_sql.hmac(i, o, x) as
 create or replace macro runi_sql.token(x) as
   list_transform([cast(cast(x as bit) as text)], lambda bits: case when bits is not null then 'tok_' || array_to_string(list_transform(range(26),
   lambda n: substr('abcdefghijklmnopqrstuvwxyz234567', 1 + cast('0b' || substr(bits, 5 * n + 1, 5) as integer), 1)), '') end)[1];
+
+-- Fails if a text has not given a value.
+create or replace macro runi_sql.parsed(v, x) as
+  coalesce(v, cast_to_type(left(x, 0) || '?', v));
+
+-- Fails for a negative number.
+create or replace macro runi_sql.sqrt(x) as
+  case when x < 0 then runi_sql.parsed(cast(null as double precision), cast(x as text)) else sqrt(x) end;
+
+-- Does not fail for any number.
+create or replace macro runi_sql.ln(x) as
+  case when x > 0 then ln(x) when x = 0 then cast('-inf' as double precision) when x < 0 then cast('nan' as double precision) end;
+
+-- Does not fail for any number.
+create or replace macro runi_sql.log10(x) as
+  case when x > 0 then log10(x) when x = 0 then cast('-inf' as double precision) when x < 0 then cast('nan' as double precision) end;
+
+-- Does not fail for any number.
+create or replace macro runi_sql.exp(x) as
+  case when x < -745.1332191019411 then 0 when x > 709.782712893384 then x + cast('inf' as double precision) else exp(x) end;
+
+-- Fails only for a negative power of zero.
+create or replace macro runi_sql.power(a, b) as
+  case when a = 0 and b < 0 then runi_sql.divide(1, a) when a < 0 and a > '-inf' and b <> trunc(b) then cast('nan' as double precision) else power(a, b) end;
+
+-- Keeps NaN.
+create or replace macro runi_sql.signum(x) as
+  case when x = 'nan' then x else sign(x) end;
+
+-- A position in a text, which cannot overflow.
+create or replace macro runi_sql.clamp(x) as
+  cast(case when x > 1000000000 then 1000000000 when x < -1000000000 then -1000000000 else x end as integer);
+
+-- A start below 1 lies before the text. Fails for a negative length.
+create or replace macro runi_sql.substr(x, s, n) as
+  case when n < 0 and s is not null then runi_sql.parsed(cast(null as integer), x) || ''
+  when s < 1 and n is not null then left(x, greatest(s + n - 1, 0)) else substr(x, s, n) end;

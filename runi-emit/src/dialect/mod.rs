@@ -106,7 +106,8 @@ pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
 /// whose files may have columns in their paths.
 fn local_files(location: &Location) -> Option<String> {
     let path = &location.path;
-    let is_plain = location.scheme().is_none() && !path.contains(|c: char| c.is_control() || "\\=".contains(c));
+    // `\copy` does not take an expression as a path, and would send a part of it to the server as SQL.
+    let is_plain = location.scheme().is_none() && !path.contains(|c: char| crate::quote::is_unprintable(c) || "\\={".contains(c));
     let is_readable = is_plain && location.encryption_key().is_none() && location.format.record_format().has_file(path);
     is_readable.then(|| if path.starts_with('/') { path.clone() } else { format!("./{path}") })
 }

@@ -53,7 +53,7 @@ impl Dialect for Postgres {
     }
 
     fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
-        let path = text(&local_files(location).filter(|path| !path.contains(['*', '?', '[', '{']))?);
+        let path = text(&local_files(location).filter(|path| !path.contains(['*', '?', '[']))?);
         let is_plain = |compression: Compression| compression.resolve(&location.path) == Compression::None;
         let fill = match &location.format {
             Format::Csv(csv) if is_plain(csv.compression) => {

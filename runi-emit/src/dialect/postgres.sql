@@ -117,3 +117,42 @@ create or replace function runi_sql.token(x bytea) returns text language sql sta
   select 'tok_' || string_agg(substr('abcdefghijklmnopqrstuvwxyz234567',
   1 + (((get_byte(x, 5 * n / 8) << 8 | get_byte(x, 5 * n / 8 + 1)) >> (11 - 5 * n % 8)) & 31), 1), '' order by n)
   from generate_series(0, 25) as n $$;
+
+-- Fails if a text has not given a value.
+create or replace function runi_sql.parsed(v anyelement, x text) returns anyelement language plpgsql stable as $$
+begin
+  if v is null and x is not null then raise invalid_text_representation; end if;
+  return v;
+end $$;
+
+-- Fails for a negative number.
+create or replace function runi_sql.sqrt(x double precision) returns double precision language sql stable as $$
+  select sqrt(x) $$;
+
+-- Does not fail for any number.
+create or replace function runi_sql.ln(x double precision) returns double precision language sql stable as $$
+  select case when x > 0 then ln(x) when x = 0 then cast('-inf' as double precision) when x < 0 then cast('nan' as double precision) end $$;
+
+-- Does not fail for any number.
+create or replace function runi_sql.log10(x double precision) returns double precision language sql stable as $$
+  select case when x > 0 then log10(x) when x = 0 then cast('-inf' as double precision) when x < 0 then cast('nan' as double precision) end $$;
+
+-- Does not fail for any number.
+create or replace function runi_sql.exp(x double precision) returns double precision language sql stable as $$
+  select case when x < -745.1332191019411 then 0 when x > 709.782712893384 then x + cast('inf' as double precision) else exp(x) end $$;
+
+-- Fails only for a negative power of zero.
+create or replace function runi_sql.power(a double precision, b double precision) returns double precision language sql stable as $$
+  select case when a < 0 and a > '-inf' and b <> trunc(b) then cast('nan' as double precision) else power(a, b) end $$;
+
+-- Keeps NaN.
+create or replace function runi_sql.signum(x double precision) returns double precision language sql stable as $$
+  select case when x = 'nan' then x else sign(x) end $$;
+
+-- A position in a text, which cannot overflow.
+create or replace function runi_sql.clamp(x bigint) returns integer language sql stable as $$
+  select cast(case when x > 1000000000 then 1000000000 when x < -1000000000 then -1000000000 else x end as integer) $$;
+
+-- A start below 1 lies before the text. Fails for a negative length.
+create or replace function runi_sql.substr(x text, s integer, n integer) returns text language sql stable as $$
+  select substr(x, s, n) $$;

@@ -6,14 +6,14 @@ use crate::translate::{is_nested, matches};
 use runi_model::types::DataType;
 
 const DATE: &str = "[0-9]{4}-[0-9]{2}-[0-9]{2}";
-const NUMBER: &str = r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,9})?";
+pub(crate) const NUMBER: &str = r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,9})?";
 
 fn clock(digits: u8) -> String {
     let fraction = if digits == 0 { "0+".to_owned() } else { format!("[0-9]{{1,{digits}}}0*") };
     format!("([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9]([.,]{fraction})?)?")
 }
 
-pub(super) fn largest_decimal(precision: u8, scale: i8) -> String {
+pub(crate) fn largest_decimal(precision: u8, scale: i8) -> String {
     let nines = |count: i16| "9".repeat(usize::try_from(count).unwrap_or(0));
     format!("{}.{}", nines(i16::from(precision) - i16::from(scale)), nines(scale.into()))
 }

@@ -3,7 +3,7 @@
 //! A stage that can reject rows becomes a table `VIEW:checked`, with all rows and a column for each rule, and a view of the rows that
 //! pass. The table keeps a database from evaluating later expressions in rows that were rejected.
 
-mod cells;
+pub(crate) mod cells;
 mod formats;
 mod masks;
 mod rules;
@@ -208,6 +208,8 @@ impl<'a> Lowering<'a> {
         }
         outputs.extend(self.quarantine_outputs()?);
         self.verdicts()?;
+        // The records may have columns outside of the contract, and nobody has said whether these are sensitive.
+        self.out.statements.extend(self.records.values().map(|(table, _)| Statement::Native(format!("drop table {table};"))));
         self.comment("The outputs");
         self.out.statements.extend(outputs.into_iter().map(Statement::Output));
         let around = [

@@ -12,6 +12,7 @@ use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkNode, SourceNode};
 use runi_model::schema::Column;
+use runi_model::types::DataType;
 
 /// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told from the others.
 const WITHHELD: &str = r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
@@ -24,6 +25,16 @@ enum Cells<'s> {
     Typed,
     /// With the types of this sink.
     Written(&'s SinkNode),
+}
+
+/// Whether the cells of an output come back unchanged. With `nulls="NA"`, for example, the text `NA` would become null.
+fn reads_as_written(source: &Format, sink: &Format) -> bool {
+    match (source, sink) {
+        (Format::Csv(read), Format::Csv(written)) => {
+            (read.header, read.delimiter, read.quote, &read.nulls) == (written.header, written.delimiter, written.quote, &written.nulls)
+        }
+        _ => true,
+    }
 }
 
 impl<'a> Lowering<'a> {
@@ -74,7 +85,14 @@ impl<'a> Lowering<'a> {
                 Cells::Text if column.ty.is_textual() => (cell, None),
                 Cells::Text => (from_text(self.dialect, &cell, &column.ty)?, Some(format!("{cell} is not null"))),
                 Cells::Json => (from_json(self.dialect, &cell, &column.ty)?, Some(format!("runi_sql.json_kind({cell}) <> 'null'"))),
-                Cells::Typed => (format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?), None),
+                Cells::Typed => {
+                    let value = self.dialect.fit(format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?), &column.ty);
+                    if column.ty.is_numeric() || column.ty == DataType::Date {
+                        let message = format!("the column `{}` of `{}` has values that are not `{}`", column.name, node.name, column.ty);
+                        self.require(format!("not exists (select 1 from {table} where {value} <> {cell})"), &message);
+                    }
+                    (value, None)
+                }
                 Cells::Written(sink) => {
                     let written = sink.columns.iter().find(|written| written.name == column.name).map_or(&column.ty, |written| &written.ty);
                     let fits = written.is_textual() && column.ty.is_textual() || runi_engine::sql::types::widens(written, &column.ty);
@@ -132,6 +150,9 @@ impl<'a> Lowering<'a> {
         let mut sinks = self.selected.iter().flat_map(|pipeline| &pipeline.sinks);
         let cells = match sinks.clone().find(|sink| table_at(&sink.location.path) == stored) {
             Some(sink) if sink.route == Route::Invalid => return Err("a source that reads a quarantine".to_owned()),
+            Some(sink) if !source.previous && !reads_as_written(&location.format, &sink.location.format) => {
+                return Err("a source that reads an output with other settings than its sink has".to_owned());
+            }
             Some(sink) => Cells::Written(sink),
             None if sinks.any(|sink| is_read(sink.location.path.clone())) => {
                 return Err("a directory or a glob that contains the output of a selected scenario".to_owned());

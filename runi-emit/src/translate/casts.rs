@@ -1,7 +1,8 @@
 //! Casts and literals.
 
-use super::{bare, is_float, matches, scale};
+use super::{bare, is_float, matches, scale, times};
 use crate::dialect::{Dialect, second_digits};
+use crate::lower::cells::{NUMBER, largest_decimal};
 use crate::{Expressed, quote};
 use runi_model::types::DataType;
 
@@ -42,6 +43,11 @@ pub(crate) fn cast(dialect: &dyn Dialect, value: String, from: &DataType, to: &D
         _ if from.is_textual() && to.is_integer() => {
             format!("case when {} then {value} else {value} || '?' end", matches(dialect, &value, WHOLE_NUMBER)?)
         }
+        _ if from.is_textual() => {
+            let parsed = parse(dialect, &value, to)?.ok_or_else(|| format!("a cast from `{from}` to `{to}`"))?;
+            format!("runi_sql.parsed({parsed}, {value})")
+        }
+        (Timestamp { zone, .. }, _) if to.is_textual() => return times::timestamp_text(&value, zone.is_some()),
         (Date, Timestamp { .. }) | (Timestamp { .. }, Date) => value,
         (Timestamp { unit, .. }, Timestamp { unit: wanted, .. }) if second_digits(*wanted) >= second_digits(*unit).min(6) => value,
         _ => return Err(format!("a cast from `{from}` to `{to}`")),
@@ -52,7 +58,32 @@ pub(crate) fn cast(dialect: &dyn Dialect, value: String, from: &DataType, to: &D
 const WHOLE_NUMBER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
 
 pub(super) fn try_cast(dialect: &dyn Dialect, value: &str, from: &DataType, to: &DataType) -> Expressed<String> {
-    let (min, max) = to.integer_bounds().filter(|_| from.is_textual()).ok_or_else(|| format!("`try_cast` from `{from}` to `{to}`"))?;
-    let (is_number, number) = (matches(dialect, value, WHOLE_NUMBER)?, dialect.try_cast(value, &dialect.type_name(to)?));
-    Ok(format!("case when {is_number} and {number} between {min} and {max} then {number} end"))
+    let parsed = if from.is_textual() { parse(dialect, value, to)? } else { None };
+    parsed.ok_or_else(|| format!("`try_cast` from `{from}` to `{to}`"))
+}
+
+/// Null if the text is not a value of the type. `None` for types that cannot be read. A cast accepts more than a cell of a source.
+fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Expressed<Option<String>> {
+    let name = dialect.type_name(ty)?;
+    let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));
+    let value = dialect.try_cast(&trimmed, &name);
+    let when = |pattern: &str, value: &str| {
+        Ok::<_, String>(format!("case when {} then {value} end", matches(dialect, &trimmed, &format!("^(?i-u:{pattern})$"))?))
+    };
+    let parsed = match ty {
+        DataType::Boolean => {
+            format!("coalesce({}, {})", when("t|tr|tru|true|y|ye|yes|on|1", "true")?, when("f|fa|fal|fals|false|n|no|of|off|0", "false")?)
+        }
+        DataType::Float32 | DataType::Float64 => when(&format!("{NUMBER}|[+-]?(nan|inf|infinity)"), &value)?,
+        DataType::Decimal { precision, scale } => {
+            when(NUMBER, &format!("case when abs(round({value}, {scale})) <= {} then {value} end", largest_decimal(*precision, *scale)))?
+        }
+        DataType::Date => times::date(dialect, text)?,
+        DataType::Timestamp { unit, .. } if second_digits(*unit) == 6 => times::instant(dialect, text)?,
+        _ => {
+            let Some((min, max)) = ty.integer_bounds() else { return Ok(None) };
+            when("[+-]?[0-9]+", &format!("case when {value} between {min} and {max} then {value} end"))?
+        }
+    };
+    Ok(Some(format!("cast({parsed} as {name})")))
 }

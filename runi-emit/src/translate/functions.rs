@@ -1,6 +1,6 @@
 //! The functions, aggregates and window functions that can be translated.
 
-use super::{Scope, cast, constant, is_float, is_nested, scale};
+use super::{Scope, cast, constant, is_float, is_nested, pattern, scale, times};
 use crate::{Expressed, quote};
 use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind};
 use runi_model::types::DataType;
@@ -13,6 +13,14 @@ fn number(scalar: &Scalar) -> Option<i32> {
 impl Scope<'_> {
     fn list(&self, args: &[Scalar]) -> Expressed<String> {
         Ok(args.iter().map(|arg| self.scalar(arg)).collect::<Expressed<Vec<_>>>()?.join(", "))
+    }
+
+    /// A position or a length in a text, as an `integer`. No text is as long as the limit.
+    fn position(&self, value: &Scalar) -> Expressed<String> {
+        Ok(match number(value).filter(|number| number.unsigned_abs() < 1_000_000_000) {
+            Some(number) => number.to_string(),
+            None => format!("runi_sql.clamp({})", self.value(value)?),
+        })
     }
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> Expressed<String> {
@@ -39,7 +47,34 @@ impl Scope<'_> {
             ("ilike", [text, pattern]) if constant(pattern).is_some_and(|pattern| pattern.is_ascii() && !pattern.contains('\\')) => {
                 format!("({} ilike {})", self.value(text)?, self.scalar(pattern)?)
             }
-            ("regexp_like", [text, pattern]) => self.search(text, pattern)?,
+            ("regexp_like", [text, pattern]) => self.search(text, pattern, false)?,
+            ("regexp_like", [text, pattern, flags]) if constant(flags) == Some("i") => self.search(text, pattern, true)?,
+            ("regexp_replace", [text, rest @ ..]) => match rest.iter().map(constant).collect::<Option<Vec<_>>>().as_deref() {
+                Some([old, new, flags @ ..]) => pattern::replace(self.dialect, &self.value(text)?, old, new, &flags.concat())?,
+                _ => return Err(refused()),
+            },
+            ("sqrt" | "exp" | "ln" | "log10" | "power" | "signum", _) if args.iter().all(|arg| arg.ty == DataType::Float64) => {
+                plain(&format!("runi_sql.{name}"))?
+            }
+            ("log", [value]) if value.ty == DataType::Float64 => format!("({} / runi_sql.ln(10))", plain("runi_sql.ln")?),
+            ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
+                let length = number(length).filter(|length| *length >= 0).ok_or_else(refused)?;
+                let fill = fill.first().map_or(Some(" "), constant).filter(|fill| !fill.is_empty() && !fill.contains('\0'));
+                format!("{name}({}, {length}, {})", self.value(text)?, quote::text(fill.ok_or_else(refused)?))
+            }
+            ("repeat", [text, count]) => format!("repeat({}, {})", self.value(text)?, number(count).ok_or_else(refused)?.max(0)),
+            ("to_char", [time, format]) if is_time(time) => times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?,
+            ("to_date", [value]) if on_texts || is_time(value) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
+            ("to_date", [text, format]) if on_texts => {
+                let text = self.value(text)?;
+                format!("runi_sql.parsed({}, {text})", times::date_in(self.dialect, &text, constant(format).ok_or_else(refused)?)?)
+            }
+            ("date_bin", [length, time]) if is_time(time) => {
+                let time = self.value(time)?;
+                self.typed(&constant(length).and_then(|length| times::bin(&time, length)).ok_or_else(refused)?, ty)?
+            }
+            ("make_date", _) if args.iter().all(|arg| arg.ty == DataType::Int32) => plain(name)?,
+            ("without_exponent", [text]) => self.value(text)?,
             ("coalesce" | "nvl", _) => plain("coalesce")?,
             ("nullif", _) if !is_nested(ty) => plain(name)?,
             ("greatest" | "least", _) => {
@@ -53,6 +88,7 @@ impl Scope<'_> {
                     DataType::Float64 if places == 0 => format!("runi_sql.round({sql})"),
                     DataType::Float64 => format!("(runi_sql.round({sql} * {factor}) / {factor})"),
                     DataType::Decimal { .. } => self.typed(&format!("round({sql}, {places})"), ty)?,
+                    _ if value.ty.is_integer() && places >= 0 => self.typed(&sql, ty)?,
                     _ => return Err(refused()),
                 }
             }
@@ -75,15 +111,12 @@ impl Scope<'_> {
             ("replace", [_, old, _]) if on_texts && constant(old).is_some_and(|old| !old.is_empty()) => plain(name)?,
             ("contains", [_, _]) if on_texts => format!("({} > 0)", plain("strpos")?),
             ("ends_with", [text, end]) if on_texts => format!("(right({0}, length({1})) = {1})", self.value(text)?, self.value(end)?),
-            ("left" | "right", [text, count]) => format!("{name}({}, {})", self.value(text)?, number(count).ok_or_else(refused)?),
-            ("substr", [text, start, length @ ..]) => {
-                let (text, start) = (self.value(text)?, number(start).filter(|start| *start > 0).ok_or_else(refused)?);
-                match length.first() {
-                    None => format!("substr({text}, {start})"),
-                    Some(length) => {
-                        format!("substr({text}, {start}, {})", number(length).filter(|length| *length >= 0).ok_or_else(refused)?)
-                    }
-                }
+            ("left" | "right", [text, count]) => format!("{name}({}, {})", self.value(text)?, self.position(count)?),
+            ("substr", [text, start]) => {
+                format!("substr({}, case when {1} < 1 then 1 else {1} end)", self.value(text)?, self.position(start)?)
+            }
+            ("substr", [text, start, length]) => {
+                format!("runi_sql.substr({}, {}, {})", self.value(text)?, self.position(start)?, self.position(length)?)
             }
             ("split_part", [text, separator, index]) if constant(separator).is_some_and(|separator| !separator.is_empty()) => {
                 let (text, index) = (self.value(text)?, number(index).filter(|index| *index != 0).ok_or_else(refused)?);
@@ -93,7 +126,9 @@ impl Scope<'_> {
                 let part = constant(part).map(str::to_lowercase).ok_or_else(refused)?;
                 let sql = format!("date_part({}, {})", quote::text(&part), self.scalar(value)?);
                 match part.as_str() {
-                    "year" | "quarter" | "month" | "week" | "day" | "doy" | "dow" | "hour" | "minute" => self.typed(&sql, ty)?,
+                    "year" | "quarter" | "month" | "week" | "day" | "doy" | "dow" | "isodow" | "hour" | "minute" | "epoch" => {
+                        self.typed(&sql, ty)?
+                    }
                     "second" => self.typed(&format!("floor({sql})"), ty)?,
                     _ => return Err(format!("the part `{part}` of a time")),
                 }
@@ -171,6 +206,27 @@ impl Scope<'_> {
             ("stddev" | "stddev_pop" | "var" | "var_pop", [value]) => {
                 let name = if name.ends_with("_pop") { name.to_owned() } else { format!("{name}_samp") };
                 Ok(of(&name, &self.typed(&self.value(value)?, &DataType::Float64)?))
+            }
+            ("median", [value]) if !is_window && !call.distinct && (*ty == DataType::Float64 || matches!(ty, DataType::Decimal { .. })) => {
+                let value = self.typed(&self.value(value)?, ty)?;
+                let middle = |direction: &str| format!("percentile_disc(0.5) within group (order by {value}{direction}){suffix}");
+                let sum = format!("({} + {})", middle(""), middle(" desc"));
+                let half = if is_float(ty) {
+                    format!("({sum} / 2)")
+                } else {
+                    self.dialect.divide_decimals((&sum, scale(ty)), ("2", 0), scale(ty))
+                };
+                self.typed(&half, ty)
+            }
+            ("percentile_cont", [value, share]) if !is_window && !call.distinct && *ty == DataType::Float64 => {
+                let share: f64 = constant(share).and_then(|share| share.parse().ok()).ok_or_else(refused)?;
+                let direction = if call.order.first().is_some_and(|key| !key.ascending) { " desc" } else { "" };
+                Ok(format!("percentile_cont({share}) within group (order by {}{direction}){suffix}", self.typed(&self.value(value)?, ty)?))
+            }
+            ("lag" | "lead", [value, count, default]) if is_window && constant(default).is_some() => {
+                let count = number(count).filter(|count| *count > 0).ok_or_else(refused)?;
+                let default = cast(self.dialect, self.value(default)?, &default.ty, ty)?;
+                Ok(of(name, &format!("{}, {count}, {default}", self.value(value)?)))
             }
             ("string_agg", [value, separator]) if value.ty.is_textual() && constant(separator).is_some() => {
                 Ok(of(name, &format!("{}, {}", self.compared(value, true)?, self.scalar(separator)?)))

@@ -6,6 +6,7 @@ mod casts;
 mod functions;
 mod pattern;
 mod select;
+mod times;
 
 pub(crate) use casts::{cast, literal};
 pub(crate) use pattern::matches;
@@ -68,6 +69,14 @@ fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
         }
     }
     parts
+}
+
+/// The number in `day + 1`, which the planner has turned into an interval.
+fn days(interval: &Scalar) -> Option<&Scalar> {
+    let ScalarKind::Cast(duration) = &interval.kind else { return None };
+    let ScalarKind::Cast(seconds) = &duration.kind else { return None };
+    let ScalarKind::Binary(days, op, factor) = &seconds.kind else { return None };
+    (interval.ty == DataType::Interval && days.ty.is_integer() && op == "*" && constant(factor) == Some("86400")).then_some(days)
 }
 
 fn scale(ty: &DataType) -> i8 {
@@ -168,6 +177,10 @@ impl<'a> Scope<'a> {
             }
             "||" if left.ty.is_textual() && right.ty.is_textual() => Ok(format!("({} || {})", self.value(left)?, self.scalar(right)?)),
             "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => self.arithmetic(left, op, right, ty),
+            "+" | "-" if left.ty == DataType::Date && days(right).is_some() => {
+                let days = self.value(days(right).unwrap_or(right))?;
+                Ok(format!("({} {op} cast({days} as integer))", self.value(left)?))
+            }
             "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
                 let interval = quote::text(constant(right).ok_or("an interval that is not a constant")?);
                 self.typed(&format!("({} {op} interval {interval})", self.scalar(left)?), ty)
@@ -175,8 +188,8 @@ impl<'a> Scope<'a> {
             "-" if left.ty == DataType::Date && right.ty == DataType::Date && ty.is_integer() => {
                 self.typed(&format!("({} - {})", self.scalar(left)?, self.scalar(right)?), ty)
             }
-            "~" => self.search(left, right),
-            "!~" => Ok(format!("(not {})", self.search(left, right)?)),
+            "~" | "~*" => self.search(left, right, op.ends_with('*')),
+            "!~" | "!~*" => Ok(format!("(not {})", self.search(left, right, op.ends_with('*'))?)),
             _ => Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
         }
     }
@@ -200,7 +213,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn search(&self, text: &Scalar, pattern: &Scalar) -> Expressed<String> {
-        matches(self.dialect, &self.value(text)?, constant(pattern).ok_or("a pattern that is not a constant")?)
+    fn search(&self, text: &Scalar, pattern: &Scalar, ignores_case: bool) -> Expressed<String> {
+        let pattern = constant(pattern).ok_or("a pattern that is not a constant")?;
+        matches(self.dialect, &self.value(text)?, &format!("{}{pattern}", if ignores_case { "(?i)" } else { "" }))
     }
 }
