@@ -7,21 +7,55 @@ use crate::suite::{Definition, Suite, Test};
 use crate::synthetic::ingredients;
 use runi_lang::ast::{ParamType, StepDef};
 use runi_lang::check::Lookup;
-use runi_lang::workspace::FileTree;
+use runi_lang::workspace::files::Stat;
+use runi_lang::workspace::{FileTree, Workspace};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{GoldenNode, NodeKind, Pipeline, SyntheticNode};
 use runi_model::name::MANIFEST;
 use serde_json::{Value, json};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The maximum number of files and directories that one source reads.
 const MAX_ENTRIES: usize = 10_000;
+/// A file that is younger may change again and keep its time, because file systems have coarse clocks.
+const SETTLED: Duration = Duration::from_millis(50);
 
 /// Two tests with the same fingerprint have the same outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fingerprint([u8; 32]);
+
+impl Fingerprint {
+    /// That of a clause or a rule: the words of its lines, and the name of the step or the contract that has it.
+    pub(crate) fn of_part(owner: &str, text: &str, bytes: &Range<usize>) -> Self {
+        let start = text.get(..bytes.start).and_then(|before| before.rfind('\n')).unwrap_or(0);
+        let end = text.get(bytes.end..).and_then(|after| after.find('\n')).map_or(text.len(), |at| bytes.end + at);
+        // Blanks between quotes are values, and the quotes tell a text from a name.
+        let pieces = text.get(start..end).unwrap_or_default().trim().split_inclusive(['\'', '"']).enumerate();
+        let words: Vec<&str> =
+            pieces.flat_map(|(at, piece)| if at % 2 == 0 { piece.split_whitespace().collect() } else { vec![piece] }).collect();
+        Self(*blake3::hash(json!([owner, words]).to_string().as_bytes()).as_bytes())
+    }
+
+    /// That of the sizes and times of what [`Test::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
+    #[must_use]
+    pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {
+        let settled = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.saturating_sub(SETTLED).as_nanos();
+        let times = |_: &str, stat: Stat| (1..settled).contains(&u128::from(stat.modified_ns)).then(|| format!("{stat:?}"));
+        Some(Self(*digest(workspace.tree().as_ref(), start_of(workspace, path)?, times)?.as_bytes()))
+    }
+}
+
+impl Test<'_> {
+    /// The files, directories and globs that it reads.
+    #[must_use]
+    pub fn data(&self) -> Vec<&str> {
+        if let Definition::Golden(pipeline, golden) = &self.definition { paths(pipeline, golden).collect() } else { Vec::new() }
+    }
+}
 
 impl Suite<'_> {
     /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the workspace, which may be those of a commit.
@@ -66,20 +100,26 @@ impl Suite<'_> {
         Some(json!([body.trim_end(), contracts.collect::<Vec<_>>()]))
     }
 
-    /// The digest of a file or a directory. For a glob, it is that of the directory in which it begins.
+    /// The digest of the content of a file or a directory.
     fn data(&self, path: &str) -> Option<String> {
-        let inside = self.workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
-        if Path::new(inside).has_root() {
-            return None;
-        }
         let tree = self.workspace.tree().as_ref();
-        let is_literal = tree.stat(inside).is_some();
-        let fixed = inside
-            .split('/')
-            .filter(|name| !matches!(*name, "" | "."))
-            .take_while(|name| is_literal || !name.contains(['*', '?', '[', '{']));
-        digest(tree, fixed.collect::<Vec<_>>().join("/"))
+        // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
+        let content =
+            |path: &str, stat: Stat| Some(tree.read(path).map_or_else(|_| format!("{stat:?}"), |bytes| blake3::hash(&bytes).to_string()));
+        Some(digest(tree, start_of(self.workspace, path)?, content)?.to_string())
     }
+}
+
+/// The file or the directory in the workspace that a path reads. For a glob, it is the directory in which it begins.
+fn start_of(workspace: &Workspace, path: &str) -> Option<String> {
+    let inside = workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
+    if Path::new(inside).has_root() {
+        return None;
+    }
+    let is_pattern = |name: &str| name.contains(['*', '?', '[', '{']);
+    let is_literal = !is_pattern(inside) || workspace.tree().stat(inside).is_some();
+    let fixed = inside.split('/').filter(|name| !matches!(*name, "" | ".")).take_while(|name| is_literal || !is_pattern(name));
+    Some(fixed.collect::<Vec<_>>().join("/"))
 }
 
 fn part(text: &str, range: TextRange) -> Option<&str> {
@@ -115,20 +155,19 @@ fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<It
     golden.files().chain(sources).map(String::as_str)
 }
 
-fn digest(tree: &dyn FileTree, start: String) -> Option<String> {
+fn digest(tree: &dyn FileTree, start: String, of_file: impl Fn(&str, Stat) -> Option<String>) -> Option<blake3::Hash> {
     let mut hasher = blake3::Hasher::new();
     let mut open = vec![start];
     for _ in 0..MAX_ENTRIES {
-        let Some(path) = open.pop() else { return Some(hasher.finalize().to_string()) };
+        let Some(path) = open.pop() else { return Some(hasher.finalize()) };
         // A missing file, a dangling link and a link in a commit all look the same, so nothing can be said about them.
         let stat = if path.is_empty() { None } else { Some(tree.stat(&path)?) };
-        let content = if stat.is_none_or(|stat| stat.is_dir) {
+        let content = if let Some(stat) = stat.filter(|stat| !stat.is_dir) {
+            of_file(&path, stat)?
+        } else {
             let names = tree.names(&path).into_iter().filter(|name| name != ".git" && name != runi_state::DIRECTORY);
             open.extend(names.map(|name| if path.is_empty() { name } else { format!("{path}/{name}") }));
             String::new()
-        } else {
-            // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
-            tree.read(&path).map_or_else(|_| format!("{stat:?}"), |bytes| blake3::hash(&bytes).to_string())
         };
         hasher.update(format!("{path}\0{content}\0").as_bytes());
     }

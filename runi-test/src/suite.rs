@@ -17,14 +17,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The tests to run.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The scenarios and steps whose tests run. `None` for all.
     selected: Option<Selected>,
 }
 
 /// Slugs.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Selected {
     scenarios: BTreeSet<String>,
     steps: BTreeSet<String>,
@@ -118,9 +118,15 @@ impl<'a> Suite<'a> {
     /// The selected tests, in the order of their files.
     #[must_use]
     pub fn tests(&self, selection: &Selection) -> Vec<Test<'a>> {
+        self.tests_in(selection, self.workspace.paths())
+    }
+
+    /// The selected tests of some files. The suite needs only the pipelines of these files.
+    #[must_use]
+    pub fn tests_in<'p>(&self, selection: &Selection, paths: impl Iterator<Item = &'p str>) -> Vec<Test<'a>> {
         let mut tests = Vec::new();
         let lookup = self.workspace.lookup();
-        for path in self.workspace.paths().filter(|path| path.ends_with(".dsl")) {
+        for path in paths.filter(|path| path.ends_with(".dsl")) {
             let (Some(feature), Some(text)) = (lookup.feature(path), self.workspace.text(path)) else { continue };
             let lines = LineIndex::new(&text);
             let example_test = |owner: &str, example: &Examples, definition| Test {

@@ -171,9 +171,67 @@ fn branches_in_a_select_are_counted_where_they_are_evaluated() {
         "9 case else = 2",
         "10 case when count(*) > 100 = 0",
         "10 case else = 1",
+        "11 case when a.side = b.side = 4",
+        "11 case else = 0",
     ];
     assert_eq!(items(&space, "items", "features/trades.dsl"), expected);
-    assert_eq!(items(&space, "unmeasured", "features/trades.dsl"), ["11 case when a.side = b.side = 0", "11 case else = 0"]);
+    assert_eq!(items(&space, "unmeasured", "features/trades.dsl"), [""; 0]);
+}
+
+#[test]
+fn branches_count_in_rules_checks_routes_and_joins() {
+    let space = space(
+        r#"Feature: Branches
+
+Scenario: Branches
+  @source(type=csv, path="data/trades.csv", contract=Trade) as trades
+  @step(name=Twice)
+    @then case when price > 10 then price < 100 else true end
+    @do   price = price * 2
+  @step(name=Pairs)
+    @then case when id = 1 then false else true end
+    @do select a.id from input a left join trades b on a.id = b.id and case when b.price > 5 then true else false end
+  Then it is known: `case when id = 2 then false else true end`
+  @sink(type=csv, path="out/big.csv", name=big) when case when id > 3 then true else false end
+  @sink(type=csv, path="out/late.csv", name=late) when case when id = 4 then true else false end
+  @sink(type=csv, path="out/rest.csv", name=rest) otherwise
+  @sink(type=json, path="out/bad.jsonl", on=invalid)
+
+  Examples: some
+    Given trades
+      | id | price |
+      | 1  | 1     |
+      | 2  | 6     |
+      | 3  | 7     |
+      | 4  | 8     |
+      | 5  | 60    |
+      | 6  | 2000  |
+    become
+    Then big
+      | id |
+      | 4  |
+"#,
+    );
+    space.replace("contracts/trade.contract", "price is null or price < 1000", "case when price > 50 then price < 1000 else true end");
+    space.runi(&["test", "--coverage"]).exits(0);
+    let all = ["contracts/trade.contract", "features/trades.dsl"].map(|path| items(&space, "items", path)).concat();
+    let expected = [
+        "12 case when price > 50 = 2",
+        "12 case else = 4",
+        "6 case when price > 10 = 4",
+        "6 case else = 1",
+        "9 case when id = 1 = 1",
+        "9 case else = 3",
+        "10 case when b.price > 5 = 3",
+        "10 case else = 1",
+        "11 case when id = 2 = 1",
+        "11 case else = 2",
+        "12 case when id > 3 = 1",
+        "12 case else = 1",
+        "13 case when id = 4 = 0",
+        "13 case else = 1",
+    ];
+    assert_eq!(all.iter().filter(|item| item.split(' ').nth(1) == Some("case")).collect::<Vec<_>>(), expected);
 }
 
 #[test]

@@ -38,6 +38,7 @@ mod kept_rows;
 mod lineage;
 mod login;
 
+mod mutant_proofs;
 mod mutants;
 mod oracles;
 mod other_workspaces;

@@ -77,6 +77,61 @@ fn weak_tests_leave_survivors_at_their_lines_and_strong_ones_leave_none() {
 }
 
 #[test]
+fn ci_systems_get_the_survivors_and_partitions_share_the_mutants() {
+    let space = space(SIZES).committed();
+    space.replace("features/a.dsl", ">= 100", ">= 200");
+    // Neither a comment nor another layout is a change.
+    space.replace("contracts/sale.contract", "  amount  int64", "  # In cents.\n  amount int64");
+    let run = |more: &[&str]| space.runi(&[&["test", "--mutants", "--changed-since", "HEAD"], more].concat());
+    let failure = r#"<testcase name="mutant 6:33 boundary: &#62;= → &#62;" classname="features/a.dsl" file="features/a.dsl" line="6""#;
+    run(&["--format", "junit"]).exits(1).stdout_has(&[r#"tests="7" failures="2" errors="0""#, failure, r#"<failure type="survived""#]);
+    run(&["--format", "github"]).exits(1).stdout_has(&["::error file=features/a.dsl,line=6,title=mutant 6%3A33 boundary", "amount > 200"]);
+    run(&["--format", "markdown"])
+        .exits(1)
+        .stdout_has(&["### Runi mutants: ❌ 5 caught, 2 survived", "```text\nSURVIVED features/a.dsl:6:33"]);
+    let parts = ["1/2", "2/2"].map(|part| run(&["--format", "json", "--partition", part]).json()["counts"]["caught"].as_u64().unwrap());
+    assert_eq!(parts.iter().sum::<u64>(), 5);
+
+    space.replace("features/a.dsl", "| large |", "| huge  |");
+    run(&["--format", "junit"]).exits(1).stdout_has(&[r#"<failure type="failed""#]);
+}
+
+#[test]
+fn arguments_of_steps_and_values_of_enums_are_mutated() {
+    let space = space(
+        r#"Feature: Arguments
+
+Step: Add(column: column<int64>, amount: int64, least: int64, most: int64 = 100)
+  @when $column >= $least
+  @when $column < $most
+  @do   $column = $column + $amount
+
+Scenario: Add
+  @source(type=csv, path="sales.csv", contract=Sale) as sales
+  @step(name=Add, column=amount, amount=0, least=0)
+  @sink(type=csv, path="out/added.csv")
+  @sink(type=json, path="out/bad.jsonl", on=invalid)
+
+  Examples: nothing
+    | id | amount | note |
+    | 1  | 5      | a    |
+    become
+    | id | amount |
+    | 1  | 5      |
+"#,
+    );
+    space.replace("contracts/sale.contract", "note    string", "note    enum(a, b)");
+    let report = report(&space, &[], 1);
+    let found = [survivors(&report, ".dsl"), survivors(&report, ".contract")].concat();
+    let found: Vec<&String> = found.iter().filter(|line| line.contains(" argument ") || line.contains("enum")).collect();
+    // `amount=1` and an enum without `a` are caught. `least=1` is equivalent, because each amount is at least 1.
+    assert_eq!(
+        found,
+        ["3 argument 100 -> 101", "10 argument amount -> id", "7 enum enum(a, b) -> enum(a)", "7 drop-rule enum(a, b) -> string"]
+    );
+}
+
+#[test]
 fn failing_tests_stop_it_and_missing_tests_are_named() {
     let space = space(&SIZES.replace("| large |", "| huge  |"));
     space.runi(&["test", "--mutants"]).exits(1).stdout_has(&["FAILED"]).stderr_has(&["1 test failed without a mutant"]);
@@ -194,7 +249,7 @@ Scenario: All
 #[test]
 fn a_mask_that_no_test_sees_survives_and_type_errors_are_not_caught() {
     let space = Space::orders().committed();
-    space.replace("contracts/orders.contract", "@pii(email) @mask(hash)", "@pii(email)  @mask(hash)");
+    space.replace("contracts/orders.contract", "@pii(email) @mask(hash)", "@mask(hash) @pii(email)");
     let found = survivors(&report(&space, &["--changed-since", "HEAD"], 1), ".contract");
     assert_eq!(found.iter().filter(|line| line.ends_with("drop-mask @mask(hash) ->")).count(), 1, "{found:#?}");
 
@@ -258,9 +313,10 @@ Scenario: S{at}
         .replace(" @when", "\n    @when")
         .replace("; ", "\n  ")
     };
-    // The contract has no changed line, so its mutants do not run.
-    let space = space("Feature: Proofs\n").committed();
-    space.write("features/a.dsl", format!("Feature: Proofs\n{}", steps.iter().enumerate().map(scenario).collect::<String>()));
+    // The contract has not changed, so its mutants do not run.
+    let space = space(SIZES).committed();
+    let feature = format!("Feature: Proofs\n{}", steps.iter().enumerate().map(scenario).collect::<String>());
+    space.write("features/a.dsl", &feature);
     space.write("none.jsonl", "");
     let found = survivors(&report(&space, &["--changed-since", "HEAD"], 1), ".dsl");
     found.iter().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()

@@ -116,9 +116,14 @@ fn a_test_that_fails_only_sometimes_is_a_flake() {
 struct Watcher(Child, Receiver<String>);
 
 impl Watcher {
-    fn start(space: &Space) -> Self {
+    fn start(space: &Space, more: &[&str]) -> Self {
         let (output, input) = std::io::pipe().unwrap();
-        let child = space.command(&["test", "--watch"]).stdout(Stdio::from(input.try_clone().unwrap())).stderr(input).spawn().unwrap();
+        let child = space
+            .command(&[&["test", "--watch"], more].concat())
+            .stdout(Stdio::from(input.try_clone().unwrap()))
+            .stderr(input)
+            .spawn()
+            .unwrap();
         let (sender, lines) = channel();
         std::thread::spawn(move || BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Self(child, lines)
@@ -151,7 +156,7 @@ fn watching_runs_what_an_edit_touches() {
         std::fs::create_dir_all(space.path(path).parent().unwrap()).unwrap();
         std::fs::rename(space.path("saved.tmp"), space.path(path)).unwrap();
     };
-    let watcher = Watcher::start(&space);
+    let watcher = Watcher::start(&space, &[]);
     watcher.until("2 passed, 0 failed");
 
     save("features/steps.dsl", &STEP.replace("* 2", "* 3"));
@@ -175,4 +180,39 @@ fn watching_runs_what_an_edit_touches() {
     save("golden/rows.csv", "id,name\n1,b\n");
     let seen = watcher.until(&format!("FAILED {GOLDEN}"));
     assert!(!seen.contains(EXAMPLE), "{seen}");
+}
+
+#[test]
+fn polling_follows_an_edit_into_the_features_that_use_the_file() {
+    let space = Space::empty();
+    let contract = "Contract: Row\n  @version(1.0.0)\n  @owner(tests)\n  n int64 @range(max=10)\n";
+    let step = "Feature: Steps\n\nStep: Add needs n int64 gives n int64\n  @do n = n + 1\n";
+    let feature = r#"Feature: Sums
+
+Scenario: Sums
+  @source(type=csv, path="rows.csv", contract=Row) as rows
+  @step(name=Add)
+  @sink(type=csv, path="out/rows.csv")
+  @sink(type=json, path="out/bad.jsonl", on=invalid)
+  @golden(output="expected.csv")
+"#;
+    let files = [("contracts/row.contract", contract), ("features/step.dsl", step), ("rows.csv", "n\n5\n")];
+    let others = [("Runi.toml", "[workspace]\nname = \"sums\"\n"), ("features/sums.dsl", feature), ("expected.csv", "n\n6\n")];
+    let save = |path: &str, text: &str| {
+        space.write("saved.tmp", text);
+        // A young file is in doubt, so it would hide whether a round notices other changes.
+        let time = std::time::SystemTime::now() - Duration::from_secs(60);
+        std::fs::File::options().write(true).open(space.path("saved.tmp")).unwrap().set_modified(time).unwrap();
+        std::fs::create_dir_all(space.path(path).parent().unwrap()).unwrap();
+        std::fs::rename(space.path("saved.tmp"), space.path(path)).unwrap();
+    };
+    files.iter().chain(&others).for_each(|(path, text)| save(path, text));
+    let watcher = Watcher::start(&space, &["--poll"]);
+    watcher.until("1 passed, 0 failed");
+    for ((path, text), (old, new)) in files.into_iter().zip([("max=10", "max=4"), ("+ 1", "+ 20"), ("5", "10")]) {
+        save(path, &text.replace(old, new));
+        watcher.until("FAILED");
+        save(path, text);
+        watcher.until("1 passed, 0 failed");
+    }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 ///
 /// # Errors
 /// A phrase that says which texts are valid.
-pub(crate) fn parse(text: &str, ty: &DataType) -> Result<String, String> {
+pub fn parse(text: &str, ty: &DataType) -> Result<String, String> {
     if let Some((min, max)) = ty.integer_bounds() {
         return integer(text, min, max);
     }

@@ -98,7 +98,7 @@ pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
 pub use labeled::{Links, SensitiveColumns};
 pub(crate) use labels::labels_of;
-pub(crate) use literal::parse as parse_literal;
+pub use literal::parse as parse_literal;
 pub use location::normalize_path;
 pub use paths::{Paths, paths};
 pub(crate) use release::check_ends;

@@ -6,6 +6,7 @@
 
 mod budget;
 mod cache;
+mod digests;
 pub mod directory;
 pub mod files;
 pub mod fix;

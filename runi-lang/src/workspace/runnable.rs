@@ -1,6 +1,7 @@
 //! Decides which of the selected scenarios may run.
 
 use super::{Report, Workspace};
+use crate::check::ScenarioFacts;
 use crate::select::SelectError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::{MISSING_PATH, MISSING_SECRET, unreadable_file};
@@ -57,8 +58,24 @@ impl Workspace {
         selectors: &[String],
         keep_going: bool,
     ) -> Result<Runnable, SelectError> {
-        let selected = self.select(selectors)?;
-        let pipelines = self.build(engine, &selected);
+        Ok(self.judge(engine, report, &self.select(selectors)?, selectors.is_empty(), keep_going))
+    }
+
+    /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the pipelines of these files, in the order of the files.
+    #[must_use]
+    pub fn runnable_in(&self, engine: &dyn SqlEngine, report: &Report, paths: &BTreeSet<&str>) -> Runnable {
+        self.judge(engine, report, &self.scenarios().filter(|(path, _)| paths.contains(path)).collect::<Vec<_>>(), true, true)
+    }
+
+    fn judge(
+        &self,
+        engine: &dyn SqlEngine,
+        report: &Report,
+        selected: &[(&str, &ScenarioFacts)],
+        all_errors: bool,
+        keep_going: bool,
+    ) -> Runnable {
+        let pipelines = self.build(engine, selected);
         let features: BTreeSet<&str> = selected.iter().map(|(path, _)| *path).collect();
         // A draft has no pipeline. So the other files need not be read again.
         let built: BTreeSet<(&str, &str)> = pipelines.iter().map(|built| (built.origin.path.as_str(), built.slug.as_str())).collect();
@@ -67,7 +84,7 @@ impl Workspace {
             unbuilt.filter(|(path, facts)| self.is_draft(path, &facts.slug)).map(|(_, facts)| facts.name.clone()).collect();
         let is_complete = pipelines.len() + drafts.len() == selected.len();
         // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
-        let used_files = (!selectors.is_empty() && is_complete).then(|| self.used_files(&features));
+        let used_files = (!all_errors && is_complete).then(|| self.used_files(&features));
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {
                 let mut labels = diagnostic.labels.iter();
@@ -79,7 +96,7 @@ impl Workspace {
         if !is_complete && errors.is_empty() {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
-        Ok(Runnable { pipelines, errors, is_complete, drafts })
+        Runnable { pipelines, errors, is_complete, drafts }
     }
 
     /// The error for a file that has not changed since its last check, but cannot be read any more.

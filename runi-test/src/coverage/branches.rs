@@ -5,12 +5,16 @@
 use runi_model::sql::quote_name;
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Location, Token as SqlToken, Tokenizer};
+use std::ops::Range;
 
 /// The column with the number of the branch.
 pub(super) const BRANCH: &str = "#branch";
 
 /// The words that begin the clauses of a `select`, in their order.
 const CLAUSES: [&str; 9] = ["from", "where", "group", "having", "window", "qualify", "order", "limit", "offset"];
+
+/// The words with which a join begins.
+const JOINS: [&str; 10] = ["join", "inner", "left", "right", "full", "outer", "semi", "anti", "cross", "natural"];
 
 pub(super) struct Case {
     /// The offset and the text of each `when …`, and of `else`.
@@ -199,10 +203,40 @@ impl<'t> Text<'t> {
             }
             Some("where") => vec![for_rows(false)],
             Some("group") => vec![for_rows(true)],
-            // The condition of a join is evaluated for pairs of rows that no query returns.
+            Some("from") => self.for_pairs(&tokens, from..filter, at, taken).into_iter().collect(),
             Some(_) => Vec::new(),
         };
         Some(queries.into_iter().map(|query| self.with_tables(at, query)).collect())
+    }
+
+    /// For a token in the condition of a join: a query for the pairs of rows that satisfy the other parts of its `and`. `tokens` are those of
+    /// the `select`, and `from` is its clause.
+    fn for_pairs(&self, tokens: &[usize], from: Range<usize>, at: usize, taken: &str) -> Option<String> {
+        let is_kind = |token: usize| JOINS.contains(&self.word(token)) && self.word(token + 1) != "(";
+        let clause = || tokens.iter().copied().filter(|token| from.contains(token));
+        let on =
+            clause().rfind(|token| *token < at && matches!(self.word(*token), "on" | "join" | ",")).filter(|on| self.word(*on) == "on")?;
+        let join = clause().rfind(|token| *token < on && self.word(*token) == "join")?;
+        let kind = (from.start..=join).rev().take_while(|token| is_kind(*token)).last()?;
+        let end = clause().find(|token| *token > at && (is_kind(*token) || self.word(*token) == ",")).unwrap_or(from.end);
+        let (mut limits, mut in_between) = (vec![on], false);
+        for token in clause().filter(|token| (on..end).contains(token)) {
+            match self.word(token) {
+                "between" => in_between = true,
+                "and" if !std::mem::take(&mut in_between) => limits.push(token),
+                _ => {}
+            }
+        }
+        limits.push(end);
+        let has_or = clause().any(|token| (on..end).contains(&token) && self.word(token) == "or");
+        let parts = limits.iter().zip(limits.iter().skip(1)).filter(|(start, end)| !has_or && !(**start..**end).contains(&at));
+        let others: String = parts.map(|(start, end)| format!("({}) and ", self.between(start + 1, *end))).collect();
+        Some(format!(
+            "select {taken} as {} {} {} on {others}true",
+            quote_name(BRANCH),
+            self.between(from.start, kind),
+            self.between(join, on)
+        ))
     }
 
     /// Adds the tables of `with` clauses that are known at a token.

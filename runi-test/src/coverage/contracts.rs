@@ -1,15 +1,18 @@
-//! Lists the rules and the `enum` values of the contracts that a pipeline applies.
+//! Lists the rules, their branches, and the `enum` values of the contracts that a pipeline applies.
 
-use super::plan::{Counter, Plan};
+use super::branches;
+use super::plan::{Counter, Plan, branch_items, conditions};
 use super::{Item, Kind};
+use crate::mutants::without_comments;
 use crate::suite::Suite;
 use runi_engine::error::EngineError;
 use runi_engine::rules::{ContractRules, RuleInfo};
 use runi_engine::source::contract_schema;
+use runi_lang::ast::Sql;
 use runi_lang::check::Lookup;
 use runi_lang::lower::read_model;
-use runi_lang::syntax::FileKind;
-use runi_model::contract::{Contract, OnFail};
+use runi_lang::syntax::{FileKind, parse};
+use runi_model::contract::{Contract, OnFail, Rule};
 use runi_model::ir::{Node, NodeKind, Pipeline, RowsNode, SinkNode};
 use runi_model::sql::{Bindings, quote_name};
 use runi_model::types::DataType;
@@ -48,7 +51,8 @@ impl Plan {
         for (stage, used) in &uses {
             let name = &used.contract.name;
             let Some(path) = lookup.contract(name).map(|entry| entry.path) else { continue };
-            let model = read_model(&path, FileKind::Contract, &suite.workspace.text(&path).unwrap_or_default());
+            let text = suite.workspace.text(&path).unwrap_or_default();
+            let model = read_model(&path, FileKind::Contract, &text);
             let item = |keys: &[String], kind, subject: &str, outcome: &str| {
                 let spans = model.items.spans();
                 let range = keys.iter().find_map(|key| spans.get(&format!("{name}/{key}"))).or_else(|| spans.get(name));
@@ -58,10 +62,29 @@ impl Plan {
                 let counter = Counter::Rule { stage: stage.clone(), rule: rule.name(), title: rule.title.clone() };
                 self.counters.push((item(&keys, Kind::Rule, &rule.name(), &rule.title), counter));
             }
+            for index in 0..used.contract.rules.len() {
+                let Some(range) = model.items.spans().get(&format!("{name}/rule/{index}/sql")) else { continue };
+                self.branches(stage, &path, name, &Sql { text: without_comments(&parse(&text, FileKind::Contract), &text, range), range });
+            }
             for field in &used.contract.fields {
                 let DataType::Enum(values) = &field.ty else { continue };
                 let items = values.iter().map(|value| item(&[format!("field/{}/type", field.name)], Kind::Enum, &field.name, value));
                 self.values(*used, &field.name, items.collect());
+            }
+        }
+    }
+
+    /// Counts the rows that a `@rule` sees by their branches.
+    fn branches(&mut self, stage: &str, path: &str, contract: &str, sql: &Sql) {
+        for case in branches::find(&sql.text) {
+            for (item, condition) in branch_items(path, contract, sql, &case).into_iter().zip(conditions(&case.taken, case.branches.len()))
+            {
+                let title = format!("#branch{}", item.offset);
+                self.counters.push((item, Counter::Rule { stage: stage.to_owned(), rule: format!("rule:{title}"), title: title.clone() }));
+                let rule = (contract.to_owned(), Rule { title, sql: condition.sql, on_fail: Some(OnFail::Warn) });
+                if !self.rules.contains(&rule) {
+                    self.rules.push(rule);
+                }
             }
         }
     }

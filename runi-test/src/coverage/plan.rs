@@ -8,9 +8,9 @@ use super::{Item, Kind};
 use crate::capture::Captured;
 use crate::suite::Suite;
 use arrow::array::AsArray;
-use runi_lang::ast::{Action, FeatureFile, Scenario, Sql, StepBody, StepDef, StepUse};
+use runi_lang::ast::{Action, FeatureFile, Scenario, SinkRoute, Sql, StepBody, StepDef, StepUse};
 use runi_lang::check::{Lookup, StepEntry};
-use runi_model::contract::OnFail;
+use runi_model::contract::{OnFail, Rule};
 use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode};
 use runi_model::name::slug;
 use runi_model::schema::{Column, Schema};
@@ -68,6 +68,8 @@ pub(super) struct Plan {
     pub(super) counters: Vec<(Item, Counter)>,
     /// Their ids are set in [`Self::variant`].
     probes: Vec<Node>,
+    /// Further rules of contracts, which count as the conditions of probes do. They are listed by the name of their contract.
+    pub(super) rules: Vec<(String, Rule)>,
 }
 
 /// The body of a step, and the node that applies it.
@@ -115,6 +117,7 @@ impl Plan {
                 plan.counters.push((item, Counter::Condition { stage: format!("{}:checks", node.name), index }));
             }
         }
+        plan.outputs(pipeline, scenario);
         plan.contracts(suite, lookup, pipeline);
         plan
     }
@@ -133,7 +136,53 @@ impl Plan {
         let probes = self.probes.iter().filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
         let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
         variant.nodes.extend(probes.zip(ids).map(|(probe, id)| Node { id, ..probe.clone() }));
+        let of_nodes = variant.nodes.iter_mut().filter_map(|node| match &mut node.kind {
+            NodeKind::Source(source) => source.contract.as_mut(),
+            _ => node.contract.as_mut(),
+        });
+        for binding in of_nodes.chain(variant.sinks.iter_mut().filter_map(|sink| sink.contract.as_mut())) {
+            let rules: Vec<Rule> =
+                self.rules.iter().filter(|(name, _)| *name == binding.contract.name).map(|(_, rule)| rule.clone()).collect();
+            Arc::make_mut(binding).contract.rules.extend(rules);
+        }
         variant
+    }
+
+    /// The branches in the checks of `Then` lines, and in the conditions of sinks.
+    fn outputs(&mut self, pipeline: &Pipeline, scenario: &Scenario) {
+        let checks = pipeline.checks.iter().filter_map(|check| {
+            let written = scenario.checks.iter().find(|written| u32::from(written.sql.range.start()) == check.origin.offset)?;
+            Some((&written.sql, check.input, Vec::new()))
+        });
+        let routes = scenario.sinks.iter().zip(scenario.sink_names()).filter_map(|(written, name)| {
+            let SinkRoute::When(sql) = &written.route else { return None };
+            let input = pipeline.sinks.iter().find(|sink| sink.name == name)?.input;
+            // A row that breaks a check reaches no sink, and a row goes only to the first sink that matches.
+            let checks = pipeline.checks.iter().filter(|check| check.input == input).map(|check| (&check.condition.sql, false));
+            let earlier = pipeline.sinks.iter().take_while(|sink| sink.name != name).filter(|sink| sink.input == input);
+            let earlier = earlier.filter_map(|sink| if let Route::When(sql) = &sink.route { Some((sql, true)) } else { None });
+            let passes = |(sql, leaves): (&String, bool)| Condition { title: String::new(), sql: format!("({sql}\n) is not {leaves}") };
+            Some((sql, input, checks.chain(earlier).map(passes).collect()))
+        });
+        for (sql, input, when) in checks.chain(routes) {
+            let Some(node) = pipeline.nodes.get(input.index()) else { continue };
+            let (bindings, actions, then) = (pipeline.variables.clone(), Vec::new(), Vec::new());
+            let rows = RowsNode { input, uses: None, bindings, when, actions, then, on_fail: OnFail::Warn };
+            for case in branches::find(&sql.text) {
+                self.row_probe(node, rows.clone(), case.taken.clone(), branch_items(&pipeline.origin.path, &pipeline.slug, sql, &case));
+            }
+        }
+    }
+
+    /// The branches in a `@then`.
+    fn promise(&mut self, site: Site<'_>, sql: &Sql) {
+        let Some((_, node @ Node { kind: NodeKind::Query(query), .. })) = site.node else {
+            return self.cases(site, Position { guards: site.body.when.len(), actions: site.body.actions.len() }, sql);
+        };
+        for case in branches::find(&sql.text) {
+            let query = QueryNode { then: conditions(&case.taken, case.branches.len()), on_fail: OnFail::Warn, ..query.clone() };
+            self.probe(Node { kind: NodeKind::Query(query), ..node.clone() }, branch_items(site.path, site.owner, sql, &case));
+        }
     }
 
     fn reusable(&mut self, suite: &Suite<'_>, path: &str, step: &StepDef, node: Option<(&Pipeline, &Node)>) {
@@ -159,6 +208,7 @@ impl Plan {
                 Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_) | Action::Broken => {}
             }
         }
+        then.iter().for_each(|condition| self.promise(site, &condition.sql));
         // A test cannot expect that the run fails.
         for (index, condition) in then.iter().enumerate().filter(|_| site.on_fail != OnFail::Fail) {
             let kind = if site.on_fail == OnFail::Warn { Kind::Rule } else { Kind::Quarantine };
@@ -176,7 +226,7 @@ impl Plan {
 
     fn cases(&mut self, site: Site<'_>, at: Position, sql: &Sql) {
         for case in branches::find(&sql.text) {
-            self.in_step(site, at, case.taken.clone(), branch_items(site, sql, &case));
+            self.in_step(site, at, case.taken.clone(), branch_items(site.path, site.owner, sql, &case));
         }
     }
 
@@ -193,13 +243,13 @@ impl Plan {
     /// Counts the rows after `before` by the value of `taken`, which is an index of `items`.
     pub(super) fn row_probe(&mut self, near: &Node, mut before: RowsNode, taken: String, items: Vec<Item>) {
         before.actions.push(RowAction::Assign(vec![(BRANCH.to_owned(), taken)]));
-        let rows = RowsNode { then: conditions(items.len()), on_fail: OnFail::Warn, ..before };
+        let rows = RowsNode { then: conditions(&quote_name(BRANCH), items.len()), on_fail: OnFail::Warn, ..before };
         self.probe(Node { kind: NodeKind::Rows(rows), ..near.clone() }, items);
     }
 
     fn select(&mut self, suite: &Suite<'_>, site: Site<'_>, sql: &Sql) {
         for case in branches::find(&sql.text) {
-            let items = branch_items(site, sql, &case);
+            let items = branch_items(site.path, site.owner, sql, &case);
             let Some((pipeline, node @ Node { kind: NodeKind::Query(query), .. })) = site.node else {
                 self.counters.extend(items.into_iter().map(|item| (item, Counter::Unused)));
                 continue;
@@ -210,7 +260,13 @@ impl Plan {
                 self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible(node.name.clone()))));
                 continue;
             };
-            let query = QueryNode { sql, then: conditions(items.len()), on_fail: OnFail::Warn, min_group: None, ..query.clone() };
+            let query = QueryNode {
+                sql,
+                then: conditions(&quote_name(BRANCH), items.len()),
+                on_fail: OnFail::Warn,
+                min_group: None,
+                ..query.clone()
+            };
             let schema = Schema { columns: vec![Column { name: BRANCH.to_owned(), ty: DataType::Int64, nullable: true }] };
             self.probe(Node { kind: NodeKind::Query(query), schema, sensitive: Vec::new(), ..node.clone() }, items);
         }
@@ -224,20 +280,18 @@ impl Plan {
     }
 }
 
-/// Each condition is broken by the rows of one branch.
-fn conditions(branches: usize) -> Vec<Condition> {
-    (0..branches)
-        .map(|index| Condition { title: index.to_string(), sql: format!("{} is distinct from {index}", quote_name(BRANCH)) })
-        .collect()
+/// Each condition is broken by the rows of one branch. `taken` is its index.
+pub(super) fn conditions(taken: &str, branches: usize) -> Vec<Condition> {
+    (0..branches).map(|index| Condition { title: index.to_string(), sql: format!("({taken}) is distinct from {index}") }).collect()
 }
 
 fn stage_of_conditions(node: &Node) -> String {
     if matches!(node.kind, NodeKind::Query(_)) { format!("{}:then", node.name) } else { node.name.clone() }
 }
 
-fn branch_items(site: Site<'_>, sql: &Sql, case: &branches::Case) -> Vec<Item> {
+pub(super) fn branch_items(path: &str, owner: &str, sql: &Sql, case: &branches::Case) -> Vec<Item> {
     let offset = |within: usize| u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX));
-    case.branches.iter().map(|(within, text)| Item::new(site.path, offset(*within), Kind::Case, site.owner, text, "")).collect()
+    case.branches.iter().map(|(within, text)| Item::new(path, offset(*within), Kind::Case, owner, text, "")).collect()
 }
 
 /// The reusable step that a scenario uses, and its file. As for the compiler, it is in the domain of `domain=`, or else in the same file, or

@@ -1,10 +1,14 @@
 //! One SQL text of a pipeline, and the proofs that a change of it has no effect.
 
-use super::facts::{Facts, Typer};
-use super::operators::{Claim, Patch};
+use super::claims::{Claim, branches, is_searched};
+use super::facts::{Facts, Typer, is_exact};
+use super::operators::Patch;
+use super::result::Rows;
+use super::scopes::Scopes;
 use super::select::{Select, Views};
 use super::tokens::Tokens;
 use runi_model::schema::Schema;
+use runi_model::types::DataType;
 
 /// What an SQL text is used for, and the rows that it sees.
 pub(super) enum Role {
@@ -22,7 +26,7 @@ pub(super) fn schemas(views: &Views) -> Vec<(String, Schema)> {
 
 impl Role {
     /// Whether a patch of `old` provably gives the same results.
-    pub(super) fn is_equivalent(&self, typer: Typer<'_>, old: &str, tokens: &Tokens<'_>, patch: &Patch) -> bool {
+    pub(super) fn is_equivalent(&self, typer: Typer<'_>, old: &str, tokens: &Tokens<'_>, scopes: &Scopes, patch: &Patch) -> bool {
         let new = patch.apply(old);
         let form = |sql: &str| match self {
             Self::Filter(facts) | Self::Promise(facts) | Self::Value(facts) => facts.form(typer, sql).map(|form| form.form),
@@ -33,55 +37,89 @@ impl Role {
             Self::Promise(facts) => facts.never_false(typer, sql),
             Self::Value(_) | Self::Query(_) => false,
         };
-        patch.harmless_if.as_ref().is_some_and(|claim| self.proves(typer, tokens, patch.at, claim))
+        // Without its last aggregate, a query would have more rows. Any call could be one.
+        let removes_call = |at: usize| {
+            let is_call = at != patch.at && tokens.name(at).is_some() && tokens.key(at + 1) == "(";
+            is_call && patch.bytes.contains(&tokens.bytes(&(at..at + 1)).start) && !patch.replacement.contains(tokens.text(&(at..at + 2)))
+        };
+        let is_unread = |select: Select<'_, '_>| {
+            select.is_only_read(patch.at, |_| false) && (select.is_grouped() || !(0..tokens.len()).any(removes_call))
+        };
+        patch.harmless_if.as_ref().is_some_and(|claim| self.proves(typer, tokens, scopes, patch.at, claim))
+            || Select::around(tokens, scopes, patch.at).is_some_and(is_unread)
             || (is_idle(old) && is_idle(&new))
             || form(&new).is_some_and(|new| Some(new) == form(old))
     }
 
-    fn proves(&self, typer: Typer<'_>, tokens: &Tokens<'_>, at: usize, claim: &Claim) -> bool {
-        let holds_in = |facts: &Facts, alias: &str, in_filter: bool| {
+    fn proves(&self, typer: Typer<'_>, tokens: &Tokens<'_>, scopes: &Scopes, at: usize, claim: &Claim) -> bool {
+        if let Claim::Any(claims) = claim {
+            return claims.iter().any(|claim| self.proves(typer, tokens, scopes, at, claim));
+        }
+        let holds_in = |mut rows: Rows<'_>, in_filter: bool| {
             // Other claims can be about the argument of a window function, which sees the rows of all branches.
-            let earlier = if matches!(claim, Claim::Agree(..) | Claim::Implied { .. }) { earlier_branches(tokens, at) } else { Vec::new() };
-            let known = earlier.into_iter().fold(facts.clone(), |known, condition| {
-                let sql = format!("not ({})", without_qualifier(condition, alias));
-                if known.typed(typer, &sql).is_some_and(|typed| !typed.volatile) { known.promising(typer, &sql) } else { known }
-            });
-            holds(typer, claim, &known, alias, in_filter)
+            if matches!(claim, Claim::Agree(..) | Claim::Differ(..) | Claim::Implied { .. }) {
+                let earlier = tokens.parent(at).map(|case| branches(tokens, case)).unwrap_or_default();
+                rows =
+                    earlier.iter().filter(|(branch, _)| branch.end < at).fold(rows, |rows, (_, condition)| rows.without(typer, condition));
+            }
+            if matches!(claim, Claim::Agree(..) | Claim::Differ(..)) {
+                let (parts, own) = filter_around(tokens, at, in_filter).unwrap_or_default();
+                rows = rows.others(typer, &parts, own).into_iter().fold(rows, |rows, condition| rows.assuming(typer, condition));
+            }
+            holds(typer, claim, &rows, in_filter)
         };
-        let views = match self {
-            Self::Filter(facts) => return holds_in(facts, "", tokens.parent(at).is_none()),
-            Self::Promise(facts) | Self::Value(facts) => return holds_in(facts, "", false),
-            Self::Query(views) => views,
-        };
-        let Some(select) = Select::around(tokens, views, at).filter(|select| !select.sees_output(at)) else { return false };
+        match self {
+            Self::Filter(facts) => return holds_in(Rows::new(facts.clone()), tokens.parent(at).is_none()),
+            Self::Promise(facts) | Self::Value(facts) => return holds_in(Rows::new(facts.clone()), false),
+            Self::Query(_) => {}
+        }
+        let Some(select) = Select::around(tokens, scopes, at).filter(|select| !select.sees_output(at)) else { return false };
+        // The name must be a whole side of the comparison.
+        let is_first = |start: usize, end: usize| tokens.is_one(end) && tokens.around(end, &["and", "or"]).start == start;
         match claim {
             Claim::Key(expressions) => select.has_key(expressions),
+            Claim::NoTies(expressions) => select.has_no_ties(expressions),
+            Claim::OnlyFirst(end) => {
+                let compares = |name: usize| is_first(if tokens.before(name) == "." { name.saturating_sub(2) } else { name }, name + 1);
+                is_first(at, *end) || (select.items.contains(&(at..*end)) && select.is_only_read(at, compares))
+            }
+            Claim::OneValue(argument) => {
+                let typed = select.rows(typer, at).iter().find_map(|rows| rows.facts.typed(typer, &rows.local(tokens.text(argument))));
+                let ty = select.origin(argument).map(|(_, column)| column.ty.clone()).or(typed.map(|typed| typed.ty));
+                select.has_one_value(at, argument, ty.as_ref())
+            }
             Claim::Partners => select.has_partners(at).is_some() || select.needs_partners(typer, at),
             Claim::UniqueRows => select.has_unique_rows(),
-            Claim::DisjointParts => Select::parts(tokens, views, at).is_some_and(|parts| Select::are_disjoint(&parts)),
-            _ => select.views().into_iter().any(|(alias, facts)| holds_in(facts, alias, false)),
+            Claim::DisjointParts => Select::parts(tokens, scopes, at).is_some_and(|parts| Select::are_disjoint(&parts)),
+            _ => select.rows(typer, at).into_iter().any(|rows| holds_in(rows, false)),
         }
     }
 }
 
-/// The conditions of the branches before a token that is directly in a `case`. None of them is true where the token matters.
-fn earlier_branches<'t>(tokens: &Tokens<'t>, at: usize) -> Vec<&'t str> {
-    let case = tokens.parent(at).filter(|case| tokens.key(*case) == "case" && tokens.key(case + 1) == "when");
-    let parts = case.and_then(|case| tokens.inside(case)).map(|inside| tokens.split(&inside, &["when", "else"])).unwrap_or_default();
-    let earlier = parts.iter().filter(|part| tokens.before(part.start) == "when" && part.end < at);
-    earlier.map(|part| tokens.text(&(part.start..tokens.end(part.start, |at| tokens.key(at) == "then")))).collect()
+/// The parts of the `and` around a token, and the position of its own. `None` unless a row counts only when all of them are true.
+fn filter_around(tokens: &Tokens<'_>, at: usize, in_filter: bool) -> Option<(Vec<String>, usize)> {
+    let chain = tokens.around(at, &["or"]);
+    let is_filter = match tokens.before(chain.start) {
+        "when" => is_searched(tokens, at),
+        clause => in_filter || matches!(clause, "where" | "having" | "qualify" | "on"),
+    };
+    let parts = tokens.split(&chain, &["and"]);
+    let own = parts.iter().position(|part| is_filter && part.contains(&at))?;
+    Some((parts.iter().map(|part| tokens.text(part).to_owned()).collect(), own))
 }
 
 /// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its place.
-fn holds(typer: Typer<'_>, claim: &Claim, facts: &Facts, alias: &str, in_filter: bool) -> bool {
-    let local = |sql: &str| without_qualifier(sql, alias);
+fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> bool {
+    let (facts, local) = (&rows.facts, |sql: &str| rows.local(sql));
+    let ty = |sql: &str| facts.typed(typer, &local(sql)).map(|typed| typed.ty);
     match claim {
         Claim::Agree(one, other) => {
             let never = |negation: &str| [one, other].iter().all(|sql| facts.never_false(typer, &format!("{negation}({})", local(sql))));
             never("") || never("not ")
         }
-        Claim::Implied { condition, others, is_filter } => {
-            let (condition, others) = (local(condition), local(others));
+        Claim::Implied { parts, own, is_filter } => {
+            let Some(condition) = parts.get(*own) else { return false };
+            let (condition, others) = (local(condition), local(&rows.others(typer, parts, *own).join(" and ")));
             let is_weaker = facts.form(typer, &others).zip(facts.form(typer, &condition)).is_some_and(|(others, own)| others.implies(&own));
             let known = if *is_filter || in_filter { facts.clone().assuming(typer, &others) } else { facts.clone() };
             is_weaker || known.always(typer, &condition)
@@ -89,11 +127,24 @@ fn holds(typer: Typer<'_>, claim: &Claim, facts: &Facts, alias: &str, in_filter:
         Claim::Always(sql) => facts.always(typer, &local(sql)),
         Claim::NeverFalse(sql) => facts.never_false(typer, &local(sql)),
         Claim::NotNull(sql) => facts.never_null(typer, &local(sql)),
-        Claim::Returns { call, value, inner } => {
-            let is_integer = |sql: &str| facts.typed(typer, &local(sql)).is_some_and(|typed| typed.ty.is_integer());
-            (!is_integer(value) || is_integer(call)) && holds(typer, inner, facts, alias, false)
+        Claim::Differ(one, other) => facts.differ(typer, &local(one), &local(other)),
+        Claim::Exact(one, other) => ty(one)
+            .zip(ty(other))
+            .is_some_and(|(one, other)| is_exact(&one) && is_exact(&other) && (one == other || (one.is_numeric() && other.is_numeric()))),
+        Claim::Exhaustive(conditions) => conditions.split_last().is_some_and(|(last, earlier)| {
+            earlier.iter().fold(rows.clone(), |rows, condition| rows.without(typer, condition)).facts.always(typer, &local(last))
+        }),
+        Claim::Rounded { call, value, places } => {
+            ty(call) == ty(value) && matches!(ty(value), Some(DataType::Decimal { scale, .. }) if scale <= *places)
         }
-        Claim::Key(_) | Claim::UniqueRows | Claim::DisjointParts | Claim::Partners => false,
+        Claim::Returns { call, value, inner } => {
+            let looks_the_same = ty(value).zip(ty(call)).is_some_and(|types| match types {
+                (DataType::Decimal { scale: own, .. }, DataType::Decimal { scale, .. }) => own == scale,
+                (own, ty) => own == ty || (own.is_integer() && ty.is_integer()) || (own.is_textual() && ty.is_textual()),
+            });
+            looks_the_same && holds(typer, inner, rows, false)
+        }
+        _ => false,
     }
 }
 

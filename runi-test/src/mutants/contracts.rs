@@ -1,15 +1,17 @@
-//! The mutants of a contract: its rules, the limits of its ranges, and its masks.
+//! The mutants of a contract: its rules, the values of its enums, the limits of its ranges, and its masks.
 
 use super::clause::Role;
 use super::edit::{Edit, Holder, Slot};
 use super::facts::{Facts, Typer, range_sql};
 use super::sites::Finder;
+use super::values::{literal, one_of};
 use runi_lang::ast::{Spans, Sql};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, Parse, SyntaxKind, parse};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail, ValueRange};
 use runi_model::diagnostic::TextRange;
-use runi_model::sql::Bindings;
+use runi_model::sql::{Bindings, quote_name};
+use runi_model::types::DataType;
 
 /// A contract at one place of a pipeline.
 struct Use<'a> {
@@ -59,12 +61,13 @@ impl Finder<'_> {
     pub(super) fn contract(&mut self, holder: Holder, contract: &Contract, input: &Facts) {
         let Some(entry) = self.lookup.contract(&contract.name) else { return };
         let Some(text) = self.workspace.text(&entry.path) else { return };
-        self.enter(&entry.path, None);
+        self.enter(&entry.path, &contract.name);
         let (tree, bindings) = (parse(&text, FileKind::Contract), Bindings::new());
         let typer = Typer { engine: self.engine, bindings: &bindings };
         let used = Use { holder, contract, input, typer, text: &text, spans: lower::contracts(&entry.path, &tree).0.spans };
         for field in &contract.fields {
             self.field(&used, field);
+            self.enumeration(&used, field);
         }
         for (at, key) in contract.keys.iter().enumerate().filter(|(_, key)| used.is_enforced(key.on_fail)) {
             let earlier = contract.keys.iter().take(at).filter(|other| other.primary == key.primary).count();
@@ -134,6 +137,25 @@ impl Finder<'_> {
         }
     }
 
+    /// Removes each value of an `enum`, and allows all texts.
+    fn enumeration(&mut self, used: &Use<'_>, field: &Field) -> Option<()> {
+        let DataType::Enum(values) = &field.ty else { return None };
+        let range = used.spans.get(&format!("{}/field/{}/type", used.contract.name, field.name));
+        let bytes: std::ops::Range<usize> = range.filter(|_| used.is_enforced(field.rules.enumeration))?.into();
+        let mut add = |operator, ty: DataType, holds: &str| {
+            let changed = used
+                .changed(|contract| contract.fields.iter_mut().filter(|own| own.name == field.name).for_each(|own| own.ty = ty.clone()));
+            let edit = Edit::Contract(used.holder, Box::new(changed));
+            self.whole(operator, bytes.clone(), &ty.to_string(), edit, used.input.never_false(used.typer, holds));
+        };
+        add("drop-rule", DataType::String, &one_of(&field.name, values));
+        for value in values.iter().filter(|_| values.len() > 1) {
+            let others = values.iter().filter(|other| *other != value).cloned().collect();
+            add("enum", DataType::Enum(others), &format!("{} <> {}", quote_name(&field.name), literal(value)));
+        }
+        Some(())
+    }
+
     /// Includes the limits of a range if it excludes them, and the other way round.
     fn move_limits(&mut self, used: &Use<'_>, tag: Option<TextRange>, moved: Contract, is_idle: bool) {
         let Some(bytes) = tag.map(std::ops::Range::<usize>::from) else { return };
@@ -148,7 +170,7 @@ impl Finder<'_> {
 }
 
 /// The text of a range with spaces for each `#` comment, so that offsets stay valid.
-fn without_comments(tree: &Parse, text: &str, range: TextRange) -> String {
+pub(crate) fn without_comments(tree: &Parse, text: &str, range: TextRange) -> String {
     let bytes = std::ops::Range::<usize>::from(range);
     let mut sql = text.get(bytes.clone()).unwrap_or_default().to_owned();
     if sql.contains('#') {

@@ -1,8 +1,8 @@
 //! Applies a mutant to a pipeline, and checks the types of the result.
 
-use super::clause::schemas;
 use super::facts::{Facts, Typer};
-use super::select::{Select, Views};
+use super::scopes::{self, Scopes};
+use super::select::Views;
 use super::tokens::Tokens;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::{ContractBinding, Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkColumn, SinkNode};
@@ -34,6 +34,8 @@ pub(super) enum Slot {
 #[derive(Debug, Clone)]
 pub(super) enum Edit {
     Sql(Slot, Range<usize>, String),
+    /// Replaces a step by the same one with another argument.
+    Node(usize, Box<NodeKind>),
     /// Removes an action of a node.
     Skip(usize, usize),
     Contract(Holder, Box<Contract>),
@@ -48,6 +50,7 @@ impl Edit {
                 let sql = sql_at(pipeline, *slot)?;
                 *sql = [sql.get(..bytes.start)?, replacement.as_str(), sql.get(bytes.end..)?].concat();
             }
+            Self::Node(at, kind) => pipeline.nodes.get_mut(*at)?.kind = NodeKind::clone(kind),
             Self::Skip(node, action) => {
                 let NodeKind::Rows(rows) = &mut pipeline.nodes.get_mut(*node)?.kind else { return None };
                 *rows.actions.get_mut(*action)? = RowAction::DropColumns(Vec::new());
@@ -110,16 +113,16 @@ pub(super) fn views(query: &QueryNode, facts: impl Fn(usize) -> Option<Facts>) -
 
 /// The facts of the rows of a query before its `@then`. `None` if it has a type error.
 pub(super) fn query_result(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Facts> {
-    let typed = typer.engine.query(sql, &schemas(views), typer.bindings).ok()?;
-    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
-    let (schema, tokens) = (Schema { columns: columns.collect() }, Tokens::new(sql));
-    if schema.names().enumerate().any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name)) {
-        return None;
-    }
-    Some(match Select::parts(&tokens, views, 0).as_deref() {
-        Some([only]) => only.result(schema),
-        _ => Facts::new(schema),
-    })
+    let tokens = Tokens::new(sql);
+    Scopes::new(typer, &tokens, views).result(typer, &tokens, &(0..tokens.len()), views)
+}
+
+/// The columns of a node. This is faster than [`output`]. `None` if it has a type error.
+fn columns(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) -> Option<Facts>) -> Option<Schema> {
+    let NodeKind::Query(query) = &node.kind else { return Some(output(engine, node, facts)?.schema) };
+    let typer = Typer { engine, bindings: &query.bindings };
+    let result = Facts::new(scopes::schema(typer, &query.sql, &views(query, facts)?)?);
+    query.then.iter().all(|promise| result.is_condition(typer, &promise.sql)).then_some(result.schema)
 }
 
 /// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if it has a type error.
@@ -130,9 +133,6 @@ pub(super) fn output(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) 
         NodeKind::Query(query) => {
             let typer = Typer { engine, bindings: &query.bindings };
             let result = query_result(typer, &query.sql, &views(query, facts)?)?;
-            if !query.then.iter().all(|promise| result.is_condition(typer, &promise.sql)) {
-                return None;
-            }
             let enforced = query.then.iter().filter(|_| query.on_fail != OnFail::Warn);
             Some(enforced.fold(result, |facts, promise| facts.promising(typer, &promise.sql)))
         }
@@ -155,8 +155,8 @@ pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]
         if new == old && !has_new_types {
             continue;
         }
-        let schema = output(engine, new, |at| plain(&mutant, at))?.schema;
-        let differs = output(engine, old, |at| plain(original, at)).is_none_or(|old| types(&old.schema) != types(&schema));
+        let schema = columns(engine, new, |at| plain(&mutant, at))?;
+        let differs = columns(engine, old, |at| plain(original, at)).is_none_or(|old| types(&old) != types(&schema));
         if let Some(binding) = contract_of(new).filter(|_| differs || contract_of(new) != contract_of(old)) {
             check_contract(engine, &binding.contract, &schema, &old.schema)?;
         }

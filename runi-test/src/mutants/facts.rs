@@ -7,6 +7,8 @@ use runi_model::ir::{RowAction, RowsNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Bindings, Canonical, Conjunct, SqlEngine, TypedExpr, quote_name};
 use runi_model::types::DataType;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The engine, and the parameters of the SQL at hand.
 #[derive(Clone, Copy)]
@@ -15,11 +17,31 @@ pub(super) struct Typer<'a> {
     pub(super) bindings: &'a Bindings,
 }
 
+/// A condition that is false for no row.
+#[derive(Debug, Clone)]
+pub(super) struct Known {
+    /// The text, the columns that it reads, and its parameters.
+    written: Arc<(String, Schema, Bindings)>,
+    /// The names that these columns have now.
+    called: BTreeMap<String, String>,
+    conjuncts: Vec<Conjunct>,
+}
+
+/// Whether equal values of a type cannot be told apart.
+pub(super) fn is_exact(ty: &DataType) -> bool {
+    ty.is_integer()
+        || ty.is_textual()
+        || matches!(ty, DataType::Decimal { .. } | DataType::Date | DataType::Timestamp { .. } | DataType::Boolean)
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Facts {
     pub(super) schema: Schema,
-    /// Conditions that are false for no row, with the columns that they read.
-    holds: Vec<(Conjunct, Vec<String>)>,
+    pub(super) holds: Vec<Known>,
+    /// Columns, each with all texts that it can have.
+    pub(super) texts: Vec<(String, Vec<String>)>,
+    /// Columns with a `row_number`, each with the columns of its partition.
+    pub(super) numbers: Vec<(String, Vec<String>)>,
     /// Sets of columns that have no nulls and no duplicates.
     pub(super) keys: Vec<Vec<String>>,
     /// Fields of earlier contracts whose rules the values keep.
@@ -50,6 +72,10 @@ impl Facts {
         self.typed(typer, sql).is_some_and(|typed| !typed.nullable)
     }
 
+    pub(super) fn can_fail(&self, typer: Typer<'_>, sql: &str) -> bool {
+        self.typed(typer, sql).is_some_and(|typed| typed.fallible.is_some())
+    }
+
     pub(super) fn never_false(&self, typer: Typer<'_>, sql: &str) -> bool {
         let tokens = Tokens::new(sql);
         let alternatives = tokens.split(&(0..tokens.len()), &["or"]);
@@ -57,11 +83,22 @@ impl Facts {
             return true;
         }
         let (Some(typed), Some(wanted)) = (self.typed(typer, sql), self.form(typer, sql)) else { return false };
+        let conjuncts = self.holds.iter().flat_map(|known| known.conjuncts.clone()).collect();
+        let mut known = Canonical { form: String::new(), unordered: String::new(), conjuncts };
+        let is_known = |sql: &str| self.form(typer, sql).is_some_and(|form| known.implies(&form));
         let present = typed.reads.iter().filter(|(name, _)| self.schema.get(name).is_some_and(|column| !column.nullable));
-        let evident = present.map(|(name, _)| format!("{} is not null", quote_name(name))).chain(["true".to_owned()]);
-        let evident = evident.filter_map(|sql| self.form(typer, &sql)).flat_map(|form| form.conjuncts);
-        let conjuncts = self.holds.iter().map(|(conjunct, _)| conjunct.clone()).chain(evident).collect();
-        Canonical { form: String::new(), unordered: String::new(), conjuncts }.implies(&wanted)
+        let mut evident: Vec<String> = present.map(|(name, _)| format!("{} is not null", quote_name(name))).collect();
+        evident.extend(typed.reads.iter().flat_map(|(name, _)| self.about_texts(name, sql, is_known)));
+        evident.push("true".to_owned());
+        known.conjuncts.extend(evident.iter().filter_map(|sql| self.form(typer, sql)).flat_map(|form| form.conjuncts));
+        let sides = tokens.split(&(0..tokens.len()), &["="]);
+        known.implies(&wanted)
+            || matches!(sides.as_slice(), [one, other] if tokens.column(one).is_some() && tokens.text(one) == tokens.text(other))
+    }
+
+    /// Whether two values are never equal. A range proves `<` or `>`, and not `<>`.
+    pub(super) fn differ(&self, typer: Typer<'_>, one: &str, other: &str) -> bool {
+        ["<>", ">", "<"].iter().any(|sign| self.never_false(typer, &format!("({one}\n) {sign} ({other}\n)")))
     }
 
     pub(super) fn always(&self, typer: Typer<'_>, sql: &str) -> bool {
@@ -74,16 +111,63 @@ impl Facts {
 
     /// The facts of the rows for which a condition is true.
     pub(super) fn assuming(self, typer: Typer<'_>, sql: &str) -> Self {
-        let present = self.typed(typer, sql).map(|typed| typed.proves_not_null).unwrap_or_default();
-        self.promising(typer, sql).with_values_in(|name| present.iter().any(|column| column == name))
+        self.with_conditions(typer, sql, true)
     }
 
     /// The facts of the rows for which a condition is not false.
-    pub(super) fn promising(mut self, typer: Typer<'_>, sql: &str) -> Self {
-        let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else { return self };
-        let reads: Vec<String> = typed.reads.into_iter().map(|(name, _)| name).collect();
-        self.holds.extend(form.conjuncts.into_iter().map(|conjunct| (conjunct, reads.clone())));
-        self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name))
+    pub(super) fn promising(self, typer: Typer<'_>, sql: &str) -> Self {
+        self.with_conditions(typer, sql, false)
+    }
+
+    /// Each part of an `and` is a fact of its own, so it outlives the columns of the others.
+    fn with_conditions(mut self, typer: Typer<'_>, sql: &str, is_true: bool) -> Self {
+        let tokens = Tokens::new(sql);
+        for part in tokens.conjuncts(&(0..tokens.len())) {
+            let sql = tokens.text(&part);
+            let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else { continue };
+            // An aggregate has a row also if a condition without columns is false.
+            if typed.reads.is_empty() {
+                continue;
+            }
+            let columns: Vec<Column> = typed.reads.iter().filter_map(|(name, _)| self.schema.get(name).cloned()).collect();
+            let called = typed.reads.iter().map(|(name, _)| (name.clone(), name.clone())).collect();
+            let written = Arc::new((sql.to_owned(), Schema { columns }, typer.bindings.clone()));
+            self.holds.push(Known { written, called, conjuncts: form.conjuncts });
+            self = self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name));
+            if is_true {
+                self = self.with_values_in(|name| typed.proves_not_null.iter().any(|column| column == name));
+                let is_first = |number: &str| part.len() == 3 && tokens.name(part.start) == Some(number) && tokens.is_one(part.start + 1);
+                let has_values = |key: &[String]| key.iter().all(|name| self.schema.get(name).is_some_and(|column| !column.nullable));
+                let keys: Vec<_> =
+                    self.numbers.iter().filter(|(number, key)| is_first(number) && has_values(key)).map(|(_, key)| key.clone()).collect();
+                self.keys.extend(keys);
+            }
+        }
+        self
+    }
+
+    /// The facts about the columns in these pairs, under the second name of each. It has no schema.
+    pub(super) fn renamed(&self, typer: Typer<'_>, pairs: &[(String, String)]) -> Self {
+        let new = |old: &String| pairs.iter().find(|(own, _)| own == old).map(|(_, new)| new.clone());
+        let all = |names: &Vec<String>| names.iter().map(new).collect::<Option<Vec<_>>>();
+        let known = |known: &Known| {
+            let called: BTreeMap<_, _> =
+                known.called.iter().map(|(written, old)| Some((written.clone(), new(old)?))).collect::<Option<_>>()?;
+            if called == known.called {
+                return Some(known.clone());
+            }
+            let (sql, schema, bindings) = &*known.written;
+            let conjuncts = typer.engine.canonical_expr_as(sql, schema, &called, bindings)?.conjuncts;
+            Some(Known { written: Arc::clone(&known.written), called, conjuncts })
+        };
+        Self {
+            holds: self.holds.iter().filter_map(known).collect(),
+            texts: self.texts.iter().filter_map(|(name, texts)| Some((new(name)?, texts.clone()))).collect(),
+            keys: self.keys.iter().filter_map(all).collect(),
+            fields: self.fields.iter().filter_map(|field| Some(Field { name: new(&field.name)?, ..field.clone() })).collect(),
+            references: self.references.iter().filter_map(|old| Some(Reference { column: new(&old.column)?, ..old.clone() })).collect(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn with_values_in(mut self, has_value: impl Fn(&str) -> bool) -> Self {
@@ -104,6 +188,9 @@ impl Facts {
             rules.format.take_if(|(_, on_fail)| !is_enforced(*on_fail));
             if let Some(range) = &field.rules.range {
                 self = self.promising(typer, &range_sql(&field, range));
+            }
+            if let (DataType::Enum(values), true) = (&field.ty, is_enforced(field.rules.enumeration)) {
+                self.texts.push((field.name.clone(), values.clone()));
             }
             self.fields.push(field);
         }
@@ -126,7 +213,9 @@ impl Facts {
 
     /// Forgets everything about the columns whose values may change.
     pub(super) fn only(mut self, stays: impl Fn(&str) -> bool) -> Self {
-        self.holds.retain(|(_, reads)| reads.iter().all(|name| stays(name)));
+        self.holds.retain(|known| known.called.values().all(|name| stays(name)));
+        self.texts.retain(|(name, _)| stays(name));
+        self.numbers.retain(|(number, key)| stays(number) && key.iter().all(|name| stays(name)));
         self.keys.retain(|key| key.iter().all(|name| stays(name)));
         self.references.retain(|reference| stays(&reference.column));
         self.fields.retain(|field| stays(&field.name));
@@ -136,6 +225,7 @@ impl Facts {
     /// Adds the facts about the values of other columns.
     pub(super) fn extend(&mut self, other: Self) {
         self.holds.extend(other.holds);
+        self.texts.extend(other.texts);
         self.fields.extend(other.fields);
         self.references.extend(other.references);
     }
@@ -156,12 +246,27 @@ impl Facts {
                         None => columns.push(column),
                     }
                 }
+                for (name, sql) in assignments {
+                    next = next.computed(typer, name, self, sql);
+                    let (typed, quoted) = (self.typed(typer, sql)?, quote_name(name));
+                    let is_trimmed = sql.starts_with("trim(") && Tokens::new(sql).len() == 4;
+                    // The expression would give the same value again.
+                    if is_trimmed || typed.reads.iter().all(|(read, _)| !changes(action, read)) {
+                        next = next.promising(
+                            typer,
+                            &if is_trimmed { format!("{quoted} = trim({quoted})") } else { format!("{quoted} = ({sql}\n)") },
+                        );
+                    }
+                }
             }
             RowAction::Rename(pairs) => {
                 for (old, new) in pairs {
                     let at = self.schema.names().position(|name| name == old)?;
                     columns.get_mut(at)?.name.clone_from(new);
                 }
+                let pairs: Vec<_> =
+                    self.schema.names().zip(next.schema.names()).map(|(old, new)| (old.to_owned(), new.to_owned())).collect();
+                return Some(Self { schema: next.schema, ..self.renamed(typer, &pairs) });
             }
             RowAction::DropColumns(names) if all_exist(names) => columns.retain(|column| !names.contains(&column.name)),
             RowAction::KeepColumns(names) => *columns = names.iter().map(|name| self.schema.get(name).cloned()).collect::<Option<_>>()?,

@@ -1,4 +1,4 @@
-//! The values that replace numbers and dates.
+//! The values that replace numbers, dates and columns.
 
 /// Adds one to the last digit: `100` becomes `101`, `0.19` becomes `0.20`, and `1e3` becomes `2e3`.
 pub(super) fn next_number(text: &str) -> Option<String> {
@@ -17,4 +17,10 @@ pub(super) fn other_day(text: &str) -> Option<String> {
     let (month, day, time) = (text.get(..8)?, text.get(8..10)?.parse::<u8>().ok()?, text.get(10..)?);
     let is_date = month.bytes().enumerate().all(|(at, byte)| if matches!(at, 4 | 7) { byte == b'-' } else { byte.is_ascii_digit() });
     is_date.then(|| format!("{month}{:02}{time}", if day < 28 { day + 1 } else { day - 1 }))
+}
+
+/// How easily two columns are confused: the number of their common words, and of their common first letters.
+pub(super) fn likeness(name: &str, other: &str) -> (usize, usize) {
+    let words = other.split('_').filter(|word| name.split('_').any(|own| own == *word)).count();
+    (words, other.chars().zip(name.chars()).take_while(|(one, other)| one == other).count())
 }

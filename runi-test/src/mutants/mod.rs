@@ -1,33 +1,43 @@
 //! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test notices (ADR 0067).
 //!
 //! ```text
-//! sites, contracts   the parts of a pipeline that can change, and their places in the files
-//! tokens, operators  the changes of an SQL text
-//! literals, groups   the values that replace literals; the copies of a grouped expression
-//! facts, select      what is known about the rows at each point
-//! clause             proves that a change has no effect
-//! edit               applies a change, and checks the types
+//! sites, contracts, arguments   the parts of a pipeline that can change, and their places in the files
+//! tokens, operators             the changes of an SQL text
+//! literals, groups              the values that replace literals; the copies of a grouped expression
+//! facts, values                 what is known about the rows at each point, and about computed values
+//! scopes, select, keys, result  carry facts through a query
+//! claims, clause                say when a change has no effect, and prove it
+//! edit                          applies a change, and checks the types
 //! ```
 
+mod arguments;
+mod claims;
 mod clause;
 mod contracts;
 mod edit;
 mod facts;
 mod groups;
+mod keys;
 mod literals;
 mod operators;
 mod report;
+mod result;
+mod scopes;
 mod select;
 mod sites;
 mod tokens;
+mod values;
 
+pub(crate) use contracts::without_comments;
 pub use report::{Counts, Report, Survivor, Untested};
 
 use crate::case::Case;
+use crate::fingerprint::Fingerprint;
 use crate::partition::Partition;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
 use edit::{Edit, mutate};
+use runi_lang::ast::StepDef;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::run::{ENGINE_FAILED, IO_FAILED};
@@ -38,9 +48,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
-
-/// Whether a range of bytes in a file is to be mutated.
-pub type Touched<'a> = &'a dyn Fn(&str, Range<usize>) -> bool;
 
 /// A pipeline with its tests: a scenario, or one example of a reusable step.
 struct Subject {
@@ -88,11 +95,11 @@ pub struct Mutants<'a> {
 
 impl<'a> Mutants<'a> {
     /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that these scenarios use. All tests that reach
-    /// a mutant judge it, also those that are not selected.
+    /// a mutant judge it, also those that are not selected. Parts with a `known` fingerprint have no mutants.
     ///
     /// # Errors
     /// The results of the tests that fail without a mutant.
-    pub fn find(suite: Suite<'a>, selection: &Selection, touched: Touched<'_>) -> Result<Self, Vec<TestResult>> {
+    pub fn find(suite: Suite<'a>, selection: &Selection, known: &BTreeSet<Fingerprint>) -> Result<Self, Vec<TestResult>> {
         let tests = suite.tests(&Selection::default());
         let mut cases = BTreeMap::new();
         let mut subjects = subjects(&suite, selection, &tests, &mut cases);
@@ -100,11 +107,11 @@ impl<'a> Mutants<'a> {
         let mut wanted = BTreeSet::new();
         for subject in &subjects {
             let is_selected = |site: &&Site| subject.is_selected || site.step.as_ref().is_some_and(|step| selection.has_step(step));
-            wanted.extend(subject.sites.iter().filter(is_selected).filter(|site| touched(&site.path, site.bytes.clone())).map(place));
+            wanted.extend(subject.sites.iter().filter(is_selected).filter(|site| !known.contains(&site.fingerprint)).map(place));
         }
         subjects.iter_mut().for_each(|subject| subject.sites.retain(|site| wanted.contains(&place(site))));
         subjects.retain(|subject| !subject.sites.is_empty());
-        let mut untested = untested_steps(&suite, selection, touched, &subjects);
+        let mut untested = untested_steps(&suite, selection, known, &subjects);
         untested.extend(subjects.iter().filter(|subject| subject.is_selected && subject.tests.is_empty()).map(|subject| {
             let Pipeline { slug, origin, .. } = &subject.pipeline;
             Untested { kind: "scenario", name: slug.clone(), path: origin.path.clone(), line: origin.line as usize }
@@ -133,6 +140,19 @@ impl<'a> Mutants<'a> {
         Ok(Self { suite, subjects, tests, mutants: mutants.into_iter().collect(), untested })
     }
 
+    /// The fingerprints of all parts that have mutants.
+    #[must_use]
+    pub fn fingerprints(suite: &Suite<'_>) -> BTreeSet<Fingerprint> {
+        let all = Selection::default();
+        let subjects = subjects(suite, &all, &suite.tests(&all), &mut BTreeMap::new());
+        let mut found: BTreeSet<Fingerprint> = subjects.iter().flat_map(|subject| &subject.sites).map(|site| site.fingerprint).collect();
+        for path in suite.workspace.paths().filter(|path| path.ends_with(".dsl")) {
+            let (Some(feature), Some(text)) = (suite.workspace.feature(path), suite.workspace.text(path)) else { continue };
+            found.extend(feature.steps.iter().flat_map(|step| parts(step, &text)));
+        }
+        found
+    }
+
     #[must_use]
     pub fn count(&self) -> usize {
         self.mutants.len()
@@ -140,6 +160,7 @@ impl<'a> Mutants<'a> {
 
     pub fn keep_only(&mut self, partition: Partition) {
         self.mutants.retain(|(change, _)| partition.has(&format!("{}:{}:{}", change.path, change.start, change.replacement)));
+        self.untested.retain(|untested| partition.has(&untested.name));
     }
 
     /// Runs the tests for each mutant, and calls `progress` after each.
@@ -158,9 +179,15 @@ impl<'a> Mutants<'a> {
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
             let shown = |tests: Vec<String>| Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), tests);
             match verdict? {
-                Verdict::Caught => report.counts.caught += 1,
+                Verdict::Caught => {
+                    report.counts.caught += 1;
+                    report.caught.push(shown(Vec::new()));
+                }
                 Verdict::Untested => report.counts.untested += 1,
-                Verdict::Equivalent => report.counts.equivalent += 1,
+                Verdict::Equivalent => {
+                    report.counts.equivalent += 1;
+                    report.equivalent.push(shown(Vec::new()));
+                }
                 Verdict::Invalid => {
                     report.counts.invalid += 1;
                     report.invalid.push(shown(Vec::new()));
@@ -220,7 +247,7 @@ fn is_in_package(suite: &Suite<'_>, path: &str) -> bool {
 }
 
 /// The reusable steps without examples that no tested scenario uses.
-fn untested_steps(suite: &Suite<'_>, selection: &Selection, touched: Touched<'_>, subjects: &[Subject]) -> Vec<Untested> {
+fn untested_steps(suite: &Suite<'_>, selection: &Selection, known: &BTreeSet<Fingerprint>, subjects: &[Subject]) -> Vec<Untested> {
     let (lookup, mut untested) = (suite.workspace.lookup(), Vec::new());
     let tested = subjects.iter().filter(|subject| !subject.tests.is_empty()).flat_map(|subject| &subject.sites);
     let tested: BTreeSet<(&str, usize)> = tested.map(|site| (site.path.as_str(), site.bytes.start)).collect();
@@ -228,13 +255,18 @@ fn untested_steps(suite: &Suite<'_>, selection: &Selection, touched: Touched<'_>
         let (Some(feature), Some(text)) = (lookup.feature(path), suite.workspace.text(path)) else { continue };
         for step in feature.steps.iter().filter(|step| step.examples.is_empty() && selection.has_step(&step.name.value)) {
             let Range { start, end } = Range::<usize>::from(step.range);
-            if step.body.sql().any(|sql| touched(path, sql.range.into())) && tested.range((path, start)..(path, end)).next().is_none() {
+            if parts(step, &text).any(|part| !known.contains(&part)) && tested.range((path, start)..(path, end)).next().is_none() {
                 let line = LineIndex::new(&text).position(step.name.range.start()).line;
                 untested.push(Untested { kind: "step", name: step.display_name(), path: path.to_owned(), line });
             }
         }
     }
     untested
+}
+
+/// The fingerprints of the SQL texts of a reusable step. `text` is that of its file.
+fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = Fingerprint> {
+    step.body.sql().map(move |sql| Fingerprint::of_part(&step.display_name(), text, &sql.range.into()))
 }
 
 /// Prepares each test once, and runs it without mutants. Returns the results of those that fail.

@@ -1,8 +1,12 @@
 //! The changes of an SQL text. An operator may propose a text that is not valid, because each mutant is type-checked.
 
+use super::claims::{self, Claim, about_equal_values, window_keys};
 use super::groups;
-use super::literals::{next_number, other_day};
+use super::literals::{likeness, next_number, other_day};
+use super::scopes::Scopes;
+use super::select::Select;
 use super::tokens::{BETWEEN_AND, Kind, Span, Tokens};
+use runi_model::sql::quote_name;
 use std::ops::Range;
 
 /// A change of an SQL text.
@@ -26,35 +30,6 @@ impl Patch {
             [sql.get(..bytes.start).unwrap_or_default(), text.as_str(), sql.get(bytes.end..).unwrap_or_default()].concat()
         })
     }
-}
-
-/// A statement about the rows, under which a change has no effect.
-pub(super) enum Claim {
-    /// Two comparisons of the same values are both never false, or both never true.
-    Agree(String, String),
-    /// A condition follows from the others in its `and`. In a filter, false and null are the same.
-    Implied {
-        condition: String,
-        others: String,
-        is_filter: bool,
-    },
-    Always(String),
-    NeverFalse(String),
-    NotNull(String),
-    /// A call returns its first argument if the inner claim holds. It must not turn an integer into a fraction.
-    Returns {
-        call: String,
-        value: String,
-        inner: Box<Claim>,
-    },
-    /// These expressions include a key.
-    Key(Vec<Span>),
-    /// The `select` has no duplicates without its `distinct`.
-    UniqueRows,
-    /// The parts of a `union` have no duplicates and no common rows.
-    DisjointParts,
-    /// The join finds a partner for each row on its left, or `where` removes the rows without one.
-    Partners,
 }
 
 /// Functions, the operator, and the function that replaces each.
@@ -81,7 +56,7 @@ const SWAPS: &[(&str, &str, &str)] = &[
 /// The tokens that end a comparison.
 const LOGICAL: &[&str] = &["and", "or"];
 
-pub(super) fn patches(tokens: &Tokens<'_>) -> Vec<Patch> {
+pub(super) fn patches(tokens: &Tokens<'_>, scopes: &Scopes) -> Vec<Patch> {
     let mut patches = Vec::new();
     for at in 0..tokens.len() {
         let mut place = Place { tokens, at, patches: &mut patches };
@@ -94,7 +69,7 @@ pub(super) fn patches(tokens: &Tokens<'_>) -> Vec<Patch> {
         place.case();
         place.rows();
         place.order();
-        place.column();
+        place.column(scopes);
     }
     groups::link(tokens, &mut patches);
     patches
@@ -127,11 +102,12 @@ impl Place<'_, '_> {
     }
 
     /// Replaces the token of a comparison whose result the facts may decide.
-    fn swap_in_comparison(&mut self, operator: &'static str, replacement: &str) {
+    fn swap_in_comparison(&mut self, operator: &'static str, replacement: &str, mut claims: Vec<Claim>) {
         let (tokens, at) = (self.tokens, self.at);
         let span = tokens.around(at, LOGICAL);
         let changed = format!("{} {replacement} {}", tokens.text(&(span.start..at)), tokens.text(&(at + 1..span.end)));
-        self.swap(operator, replacement, Some(Claim::Agree(tokens.text(&span).to_owned(), changed)));
+        claims.push(Claim::Agree(tokens.text(&span).to_owned(), changed));
+        self.swap(operator, replacement, Some(Claim::Any(claims)));
     }
 
     fn comparison(&mut self) {
@@ -148,7 +124,7 @@ impl Place<'_, '_> {
         };
         self.swap("comparison", opposite, None);
         if let Some(moved) = moved {
-            self.swap_in_comparison("boundary", moved);
+            self.swap_in_comparison("boundary", moved, about_equal_values(tokens, at));
         }
     }
 
@@ -193,23 +169,21 @@ impl Place<'_, '_> {
         if !LOGICAL.contains(&key) {
             return;
         }
-        self.swap("logical", if key == "and" { "or" } else { "and" }, None);
         let chain = tokens.around(at, if key == "and" { &["or"] } else { &[] });
         let parts = tokens.split(&chain, &[key]);
+        let all_hold = (key == "and").then(|| Claim::Always(tokens.text(&chain).to_owned()));
+        self.swap("logical", if key == "and" { "or" } else { "and" }, all_hold);
         // The first `and` of a chain handles all of its parts.
         if parts.first().is_none_or(|first| first.end != at) {
             return;
         }
         for (number, part) in parts.iter().enumerate() {
-            let condition = tokens.text(part).to_owned();
             let claim = if key == "and" {
-                let others: Vec<&str> = parts.iter().filter(|other| *other != part).map(|other| tokens.text(other)).collect();
-                let is_branch =
-                    tokens.before(chain.start) == "when" && tokens.parent(at).is_some_and(|case| tokens.key(case + 1) == "when");
+                let is_branch = tokens.before(chain.start) == "when" && claims::is_searched(tokens, at);
                 let is_filter = is_branch || matches!(tokens.before(chain.start), "where" | "having" | "qualify" | "on");
-                Claim::Implied { condition, others: others.join(" and "), is_filter }
+                Claim::Implied { parts: parts.iter().map(|part| tokens.text(part).to_owned()).collect(), own: number, is_filter }
             } else {
-                Claim::Always(format!("not ({condition})"))
+                Claim::Always(format!("not ({})", tokens.text(part)))
             };
             let removed = if number + 1 < parts.len() { part.start..part.end + 1 } else { part.start.saturating_sub(1)..part.end };
             self.replace("drop-condition", &removed, "", Some(claim));
@@ -241,7 +215,8 @@ impl Place<'_, '_> {
             (_, "false") => self.swap("literal", "true", None),
             (Some(Kind::Number), _) if !self.is_no_value() => {
                 if let Some(next) = next_number(text) {
-                    self.swap_in_comparison("literal", &next);
+                    let places = tokens.parent(at).filter(|_| tokens.before(at) == ",").and_then(|open| claims::rounded(tokens, open));
+                    self.swap_in_comparison("literal", &next, places.into_iter().chain(claims::unreached(tokens, at)).collect());
                 }
             }
             (Some(Kind::Text), _) if !self.is_no_value() => {
@@ -249,7 +224,7 @@ impl Place<'_, '_> {
                 let amount = inner.split_once(' ').filter(|_| tokens.before(at) == "interval");
                 let longer = amount.and_then(|(number, unit)| Some(format!("{} {unit}", next_number(number)?)));
                 let other = longer.or_else(|| other_day(inner)).unwrap_or_else(|| format!("{inner}_mutated"));
-                self.swap("string-literal", format!("'{other}'"), None);
+                self.swap("string-literal", format!("'{other}'"), claims::unreached(tokens, at));
             }
             _ => {}
         }
@@ -262,7 +237,17 @@ impl Place<'_, '_> {
         let clause = tokens.before(tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at)));
         let is_alone = tokens.around(at, &[]).len() == 1;
         let has_type = matches!(function, "decimal" | "numeric" | "varchar" | "char" | "timestamp" | "count" | "arrow_cast");
-        is_alone && (has_type || clause == "by" || (function, clause) == ("exists", "select"))
+        // `count(case when … then 1 end)` sees only whether there is a value.
+        let is_counted = tokens
+            .parent(at)
+            .filter(|case| tokens.key(*case) == "case" && matches!(tokens.before(at), "then" | "else"))
+            .is_some_and(|case| {
+                tokens.before(case) == "("
+                    && tokens.before(case - 1) == "count"
+                    && tokens.inside(case).is_some_and(|inside| tokens.key(inside.end + 1) == ")")
+            });
+        (is_counted && matches!(tokens.key(at + 1), "when" | "else" | "end"))
+            || (is_alone && (has_type || clause == "by" || (function, clause) == ("exists", "select")))
     }
 
     fn call(&mut self) {
@@ -272,8 +257,10 @@ impl Place<'_, '_> {
         if let Some((_, operator, other)) = SWAPS.iter().find(|(function, ..)| *function == name) {
             // Ranks differ only for ties.
             let window = tokens.inside(whole.end + 1).filter(|_| other.ends_with("rank"));
-            let claim = window.map(|window| Claim::Key(tokens.split(&window, &[",", "by", "order", "asc", "desc"])));
-            self.swap(operator, *other, claim);
+            let mut claims: Vec<Claim> = window.iter().map(|window| Claim::NoTies(window_keys(tokens, window))).collect();
+            claims.extend(window.filter(|_| name != "row_number").map(|window| Claim::OnlyFirst(window.end + 1)));
+            claims.extend((*operator == "aggregate" && !tokens.is_modifier(whole.end)).then(|| Claim::OneValue(inside.clone())));
+            self.swap(operator, *other, Some(Claim::Any(claims)));
         }
         let Some(first) = arguments.first() else { return };
         let value = tokens.text(first);
@@ -293,12 +280,12 @@ impl Place<'_, '_> {
             }
             "abs" => self.replace("function", &whole, operand, Some(Claim::NeverFalse(format!("({value}) >= 0")))),
             "nullif" => {
-                // A range proves `<` or `>`, and not `<>`.
-                let differs = |other: &str| format!("({value}) <> ({other}) or ({value}) > ({other}) or ({value}) < ({other})");
-                let claim = arguments.get(1).map(|other| returns(Claim::NeverFalse(differs(tokens.text(other)))));
+                let claim = arguments.get(1).map(|other| returns(Claim::Differ(value.to_owned(), tokens.text(other).to_owned())));
                 self.replace("function", &whole, operand, claim);
             }
-            "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" => self.replace("function", &whole, operand, None),
+            "lower" | "upper" | "trim" | "ltrim" | "rtrim" | "round" => {
+                self.replace("function", &whole, operand, claims::rounded(tokens, at + 1))
+            }
             _ => {}
         }
     }
@@ -307,14 +294,17 @@ impl Place<'_, '_> {
         let (tokens, at) = (self.tokens, self.at);
         let Some(inside) = tokens.inside(at).filter(|_| tokens.key(at) == "case") else { return };
         let parts = tokens.split(&inside, &["when", "else"]);
-        let branches: Vec<&Span> = parts.iter().filter(|part| tokens.before(part.start) == "when").collect();
-        for branch in branches.iter().filter(|_| branches.len() > 1) {
-            let condition = tokens.text(&(branch.start..tokens.end(branch.start, |at| tokens.key(at) == "then")));
-            let claim = (tokens.key(inside.start) == "when").then(|| Claim::NeverFalse(format!("not ({condition})")));
-            self.replace("case", &(branch.start - 1..branch.end), "", claim);
+        let branches = claims::branches(tokens, at);
+        for (branch, condition) in branches.iter().filter(|_| branches.len() > 1) {
+            self.replace("case", &(branch.start - 1..branch.end), "", Some(Claim::NeverFalse(format!("not ({condition})"))));
         }
         if let Some(otherwise) = parts.last().filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null") {
-            self.replace("case", otherwise, "null", None);
+            self.replace(
+                "case",
+                otherwise,
+                "null",
+                Some(Claim::Exhaustive(branches.into_iter().map(|(_, condition)| condition).collect())),
+            );
         }
     }
 
@@ -371,32 +361,45 @@ impl Place<'_, '_> {
         }
         for item in tokens.split(&(at + 2..end), &[","]) {
             let after = tokens.end(item.start, |at| at >= item.end || matches!(tokens.key(at), "asc" | "desc" | "nulls"));
+            // The earlier expressions of a window may leave no ties.
+            let window = tokens.parent(at).filter(|open| tokens.before(*open) == "over" && tokens.key(end) != "range");
+            let claim = window.map(|open| Claim::NoTies(window_keys(tokens, &(open + 1..item.start))));
             match tokens.key(after) {
-                "asc" => self.replace("order", &(after..after + 1), "desc", None),
-                "desc" => self.replace("order", &(after..after + 1), "asc", None),
-                _ => self.replace("order", &(item.start..after), format!("{} desc", tokens.text(&(item.start..after))), None),
+                "asc" => self.replace("order", &(after..after + 1), "desc", claim),
+                "desc" => self.replace("order", &(after..after + 1), "asc", claim),
+                _ => self.replace("order", &(item.start..after), format!("{} desc", tokens.text(&(item.start..after))), claim),
             }
         }
     }
 
-    /// Replaces `view.column` by the most similar other column that the text reads from this view.
-    fn column(&mut self) {
+    /// Replaces `view.column` by the most similar other column that the text reads from this view, or that it defines for it.
+    fn column(&mut self, scopes: &Scopes) {
         let (tokens, at) = (self.tokens, self.at);
         let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else { return };
         let clause = tokens.start(at, |at| tokens.key(at) != "," && tokens.is_clause(at));
         if tokens.before(clause.saturating_sub(1)) == "group" {
             return;
         }
-        let likeness = |other: &str| {
-            let words = other.split('_').filter(|word| name.split('_').any(|own| own == *word)).count();
-            (words, other.chars().zip(name.chars()).take_while(|(one, other)| one == other).count())
-        };
-        let others = (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
-            (qualifier, other) if qualifier == Some(view) && other != name => Some((likeness(other), other, start + 2)),
+        let read = (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
+            (qualifier, other) if qualifier == Some(view) => Some((other.to_owned(), tokens.token(start + 2).to_owned())),
             _ => None,
         });
-        if let Some((_, _, other)) = others.max() {
-            self.replace("column", &(at + 2..at + 3), tokens.token(other), None);
+        let table = Select::around(tokens, scopes, at).and_then(|select| select.table(view));
+        let find = |name: &str| table.and_then(|(facts, _)| facts.schema.get(name));
+        let defined = table.iter().filter(|(_, is_defined)| *is_defined).flat_map(|(facts, _)| facts.schema.names());
+        let others = defined.map(|other| (other.to_owned(), quote_name(other))).chain(read).filter(|(other, _)| other != name);
+        // Another type would only make the query invalid.
+        let has_type = |other: &str| find(other).map(|column| &column.ty) == find(name).map(|column| &column.ty);
+        let Some((other, written)) = others.max_by_key(|(other, _)| (has_type(other), likeness(name, other), other.clone())) else {
+            return;
+        };
+        // `count` sees only whether there is a value. An outer join makes both columns null.
+        let is_counted = (tokens.before(at.saturating_sub(1)), tokens.before(at), tokens.key(at + 3)) == ("count", "(", ")");
+        if !is_counted || [name, &other].iter().any(|name| find(name).is_none_or(|column| column.nullable)) {
+            let span = tokens.around(at, LOGICAL);
+            let changed = format!("{}{written} {}", tokens.text(&(span.start..at + 2)), tokens.text(&(at + 3..span.end)));
+            let claim = Claim::Always(format!("({}) and ({changed})", tokens.text(&span)));
+            self.replace("column", &(at + 2..at + 3), written, Some(claim));
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::sites::Change;
 use runi_model::text::plural;
 use serde::Serialize;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 /// It has text of source files, and never values of rows.
 #[derive(Debug, Default, Serialize)]
@@ -14,6 +14,10 @@ pub struct Report {
     pub untested: Vec<Untested>,
     /// The mutants with type errors. No test has judged them.
     pub invalid: Vec<Survivor>,
+    /// The mutants that a proof has hidden, so that a reader can check it.
+    pub equivalent: Vec<Survivor>,
+    #[serde(skip)]
+    pub caught: Vec<Survivor>,
 }
 
 /// The number of mutants with each result.
@@ -30,7 +34,14 @@ pub struct Counts {
     pub invalid: usize,
 }
 
-/// A change that no test notices.
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { caught, survived, untested, equivalent, invalid } = self;
+        write!(f, "{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, {invalid} invalid")
+    }
+}
+
+/// A change that no test notices. All other mutants have the same form, without tests.
 #[derive(Debug, Serialize)]
 pub struct Survivor {
     pub operator: &'static str,
@@ -78,6 +89,25 @@ impl Survivor {
             tests,
         }
     }
+
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let Self { operator, path, line, column, before, after, tests, .. } = self;
+        let mut out = format!("SURVIVED {path}:{line}:{column} {operator} ({} passed)\n", plural(tests.len() as u64, "test"));
+        for (sign, lines) in [('-', before), ('+', after)] {
+            for line in lines.lines() {
+                let _ = writeln!(out, "       {sign} {line}");
+            }
+        }
+        out
+    }
+}
+
+impl Untested {
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        format!("UNTESTED {}:{} the {} `{}` has no tests\n", self.path, self.line, self.kind, self.name)
+    }
 }
 
 impl Report {
@@ -89,18 +119,6 @@ impl Report {
 
     #[must_use]
     pub fn to_text(&self) -> String {
-        let mut out = String::new();
-        for Survivor { operator, path, line, column, before, after, tests, .. } in &self.survivors {
-            let _ = writeln!(out, "SURVIVED {path}:{line}:{column} {operator} ({} passed)", plural(tests.len() as u64, "test"));
-            for (sign, lines) in [('-', before), ('+', after)] {
-                for line in lines.lines() {
-                    let _ = writeln!(out, "       {sign} {line}");
-                }
-            }
-        }
-        for Untested { kind, name, path, line } in &self.untested {
-            let _ = writeln!(out, "UNTESTED {path}:{line} the {kind} `{name}` has no tests");
-        }
-        out
+        self.survivors.iter().map(Survivor::to_text).chain(self.untested.iter().map(Untested::to_text)).collect()
     }
 }

@@ -2,8 +2,8 @@
 
 use super::clause::without_qualifier;
 use super::facts::{Facts, Typer};
+use super::scopes::Scopes;
 use super::tokens::{Kind, Span, Tokens};
-use runi_model::schema::Schema;
 use runi_model::sql::same_tokens;
 
 /// The views of a query, by their names in its text.
@@ -16,20 +16,23 @@ const CLAUSES: &[&str] =
     &["from", "where", "group", "having", "qualify", "window", "order", "limit", "offset", "fetch", "union", "intersect"];
 
 pub(super) struct Select<'s, 't> {
-    tokens: &'s Tokens<'t>,
+    pub(super) tokens: &'s Tokens<'t>,
+    pub(super) scopes: &'s Scopes,
     views: &'s Views,
-    is_distinct: bool,
+    /// From its first output column to its end.
+    pub(super) whole: Span,
+    pub(super) is_distinct: bool,
     /// The expressions of the output columns, without `as name`.
-    items: Vec<Span>,
-    from: Span,
+    pub(super) items: Vec<Span>,
+    pub(super) from: Span,
     /// The condition of `where`.
-    filter: Span,
-    groups: Vec<Span>,
+    pub(super) filter: Span,
+    pub(super) groups: Vec<Span>,
 }
 
 impl<'s, 't> Select<'s, 't> {
     /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as `rollup` does.
-    pub(super) fn around(tokens: &'s Tokens<'t>, views: &'s Views, mut at: usize) -> Option<Self> {
+    pub(super) fn around(tokens: &'s Tokens<'t>, scopes: &'s Scopes, mut at: usize) -> Option<Self> {
         let mut start = loop {
             let start = tokens.start(at, |at| tokens.key(at) == "select");
             if tokens.before(start) == "select" {
@@ -37,6 +40,7 @@ impl<'s, 't> Select<'s, 't> {
             }
             at = tokens.parent(at)?;
         };
+        let views = scopes.views.get(&(start - 1))?;
         let is_distinct = tokens.key(start) == "distinct";
         start += usize::from(is_distinct);
         let ends = |at: usize| {
@@ -50,51 +54,80 @@ impl<'s, 't> Select<'s, 't> {
         let is_plain =
             tokens.key(start) != "on" && groups.iter().all(|group| !matches!(tokens.key(group.start), "rollup" | "cube" | "grouping"));
         let items = tokens.split(&items, &[","]).iter().filter_map(|item| tokens.split(item, &["as"]).into_iter().next()).collect();
-        is_plain.then_some(Self { tokens, views, is_distinct, items, filter: (from.end + 1).min(filter)..filter, from, groups })
+        let whole = start..tokens.end(start, |at| SET_OPERATIONS.contains(&tokens.key(at)) && tokens.before(at) != "*");
+        is_plain.then_some(Self {
+            tokens,
+            scopes,
+            views,
+            whole,
+            is_distinct,
+            items,
+            filter: (from.end + 1).min(filter)..filter,
+            from,
+            groups,
+        })
     }
 
     /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.
-    pub(super) fn parts(tokens: &'s Tokens<'t>, views: &'s Views, at: usize) -> Option<Vec<Self>> {
+    pub(super) fn parts(tokens: &'s Tokens<'t>, scopes: &'s Scopes, at: usize) -> Option<Vec<Self>> {
         let level = tokens.start(at, |_| false)..tokens.end(at, |_| false);
         let part = |part: &Span| {
             let select = tokens.end(part.start, |at| tokens.key(at) == "select");
             // `union by name` does not match columns by their positions.
             let is_by_name = (part.start..select).any(|at| tokens.key(at) == "by" && tokens.parent(at) == tokens.parent(select));
-            Self::around(tokens, views, select + 1).filter(|_| select < part.end && !is_by_name)
+            Self::around(tokens, scopes, select + 1).filter(|_| select < part.end && !is_by_name)
         };
         tokens.split(&level, SET_OPERATIONS).iter().map(part).collect()
     }
 
-    fn tables(&self) -> Vec<Span> {
+    pub(super) fn tables(&self) -> Vec<Span> {
         self.tokens.split(&self.from, &[",", "join"])
     }
 
-    /// The views whose rows it reads as they are, with their aliases. Outer joins add nulls to the others, and semi and anti
-    /// joins hide their columns.
-    pub(super) fn views(&self) -> Vec<(&'t str, &'s Facts)> {
-        let tokens = self.tokens;
-        if self.from.clone().any(|at| matches!(tokens.key(at), "right" | "full")) {
-            return Vec::new();
-        }
-        let is_outer = |table: &Span| {
-            tokens.before(table.start) == "join" && matches!(tokens.before(table.start - 1), "left" | "outer" | "semi" | "anti")
-        };
-        self.tables().iter().filter(|table| !is_outer(table)).filter_map(|table| self.view(table)).collect()
+    /// Whether an expression at a token can name the columns of a table. The condition of a join sees only what has been joined so far.
+    pub(super) fn sees(&self, at: usize, table: &Span) -> bool {
+        let is_joined = |list: &Span| list.contains(&at) && (list.start..=at).contains(&table.start);
+        !self.from.contains(&at) || self.tokens.split(&self.from, &[","]).iter().any(is_joined)
     }
 
-    /// The view with which a part of `from` begins, and its alias.
-    fn view(&self, table: &Span) -> Option<(&'t str, &'s Facts)> {
+    /// The views whose rows an expression at a token reads as they are, with their aliases. Outer joins add nulls to the others, and semi
+    /// and anti joins hide their columns.
+    pub(super) fn views_at(&self, at: usize) -> Vec<(&'t str, &'s Facts)> {
+        let is_plain = |table: &&Span| self.sees(at, table) && !self.is_outer(table) && !self.has_right_join();
+        self.tables().iter().filter(is_plain).filter_map(|table| self.view(table)).collect()
+    }
+
+    pub(super) fn has_right_join(&self) -> bool {
+        self.from.clone().any(|at| matches!(self.tokens.key(at), "right" | "full") && self.tokens.is_clause(at))
+    }
+
+    pub(super) fn is_outer(&self, table: &Span) -> bool {
+        self.tokens.before(table.start) == "join" && matches!(self.tokens.before(table.start - 1), "left" | "outer" | "semi" | "anti")
+    }
+
+    /// Whether it has groups, of which each has a row.
+    pub(super) fn is_grouped(&self) -> bool {
+        !self.groups.is_empty() && self.groups.iter().all(|group| !matches!(self.tokens.key(group.start), "all" | "("))
+    }
+
+    /// The view or the subquery with which a part of `from` begins, and its alias.
+    pub(super) fn view(&self, table: &Span) -> Option<(&'t str, &'s Facts)> {
         let tokens = self.tokens;
-        let name = tokens.name(table.start)?;
-        let is_defined =
-            (0..tokens.len()).any(|at| tokens.name(at) == Some(name) && tokens.key(at + 1) == "as" && tokens.key(at + 2) == "(");
-        let alias_at = table.start + 1 + usize::from(tokens.key(table.start + 1) == "as");
+        let (name, last) = (tokens.name(table.start), tokens.inside(table.start).map_or(table.start, |inside| inside.end));
+        let alias_at = last + 1 + usize::from(tokens.key(last + 1) == "as");
         let alias = tokens.name(alias_at).filter(|_| alias_at < table.end && !tokens.is_clause(alias_at));
         // `as t(a, b)` renames columns.
-        if is_defined || (alias.is_some() && tokens.key(alias_at + 1) == "(") {
+        if alias.is_some() && tokens.key(alias_at + 1) == "(" {
             return None;
         }
-        Some((alias.unwrap_or(name), &self.views.iter().find(|(known, _)| known == name)?.1))
+        let named = || self.views.iter().find(|(known, _)| Some(known.as_str()) == name).map(|(_, facts)| facts);
+        Some((alias.or(name).unwrap_or_default(), self.scopes.subqueries.get(&table.start).or_else(named)?))
+    }
+
+    /// The table with this alias, and whether it is a subquery or a table of `with`.
+    pub(super) fn table(&self, alias: &str) -> Option<(&'s Facts, bool)> {
+        let is_defined = |table: &Span| self.tokens.name(table.start).is_none_or(|name| self.scopes.defined.contains(name));
+        self.tables().iter().find_map(|table| Some((self.view(table).filter(|(own, _)| *own == alias)?.1, is_defined(table))))
     }
 
     /// `Some` if the only condition of a `join` is a `@references` of a required column.
@@ -120,7 +153,7 @@ impl<'s, 't> Select<'s, 't> {
                 && is_required
                 && references.any(|reference| Some(&reference.contract) == target.source_of.as_ref())
         };
-        self.views().iter().any(refers).then_some(())
+        self.views_at(join).iter().any(refers).then_some(())
     }
 
     /// Whether `where` removes each row in which the right side of a `join` has only nulls.
@@ -147,26 +180,31 @@ impl<'s, 't> Select<'s, 't> {
         };
         let hides = |item: &Span| {
             let name = tokens.name(if tokens.key(item.end) == "as" { item.end + 1 } else { item.end.saturating_sub(1) });
-            let is_new = |name: &str| tokens.column(item).is_none_or(|(_, column)| column != name);
-            name.is_some_and(|name| is_new(name) && self.views.iter().any(|(_, view)| view.schema.get(name).is_some()))
+            name.is_some_and(|name| {
+                let may_have = |table: &&Span| self.view(table).is_none_or(|(_, view)| view.schema.get(name).is_some());
+                let owners = self.tables().iter().filter(may_have).count();
+                let is_bare = |at: usize| tokens.name(at) == Some(name) && tokens.before(at) != ".";
+                match tokens.column(item) {
+                    // `b.x` hides the `x` of another table.
+                    Some((_, column)) if column == name => owners > 1 && (self.filter.end..self.whole.end).any(is_bare),
+                    _ => owners > 0,
+                }
+            })
         };
         follows(&["order"]) || (follows(&["having", "qualify"]) && self.items.iter().any(hides))
     }
 
-    /// The view, if it reads nothing else.
-    fn only_view(&self) -> Option<&'s Facts> {
-        let unnests = self.items.iter().any(|item| item.clone().any(|at| self.tokens.key(at) == "unnest"));
-        self.views().pop().filter(|_| self.tables().len() == 1 && !unnests).map(|(_, facts)| facts)
+    pub(super) fn unnests(&self) -> bool {
+        self.items.iter().any(|item| item.clone().any(|at| self.tokens.key(at) == "unnest"))
     }
 
-    /// Whether these expressions include a key of the rows that it reads.
-    pub(super) fn has_key(&self, expressions: &[Span]) -> bool {
-        let columns: Vec<&str> = expressions.iter().filter_map(|span| Some(self.tokens.column(span)?.1)).collect();
-        self.only_view().is_some_and(|view| view.has_key(&columns))
+    /// The view, if it reads nothing else.
+    pub(super) fn only_view(&self) -> Option<&'s Facts> {
+        self.views_at(self.whole.start).pop().filter(|_| self.tables().len() == 1 && !self.unnests()).map(|(_, facts)| facts)
     }
 
     /// The positions of the output columns by which it groups, if all groups are output columns.
-    fn group_columns(&self) -> Option<Vec<usize>> {
+    pub(super) fn group_columns(&self) -> Option<Vec<usize>> {
         let tokens = self.tokens;
         let position = |group: &Span| {
             let text = tokens.text(group);
@@ -176,17 +214,17 @@ impl<'s, 't> Select<'s, 't> {
             let is_alias = |item: &Span| is_free && tokens.key(item.end) == "as" && tokens.token(item.end + 1) == text;
             number.or_else(|| self.items.iter().position(|item| same_tokens(tokens.text(item), text) || is_alias(item)))
         };
-        self.groups.iter().map(position).collect::<Option<Vec<_>>>().filter(|positions| !positions.is_empty())
+        self.groups.iter().map(position).collect::<Option<Vec<_>>>().filter(|positions| !positions.is_empty() && !self.unnests())
     }
 
-    fn is_star(&self, item: &Span) -> bool {
+    pub(super) fn is_star(&self, item: &Span) -> bool {
         item.len() <= 3 && self.tokens.before(item.end) == "*"
     }
 
     /// Whether its rows differ even without `distinct`.
     pub(super) fn has_unique_rows(&self) -> bool {
         let has_all = self.items.iter().any(|item| self.is_star(item)) && self.only_view().is_some_and(|view| !view.keys.is_empty());
-        has_all || self.has_key(&self.items) || self.group_columns().is_some()
+        has_all || self.is_unique(self.items.iter().filter_map(|item| self.origin(item)).collect()) || self.group_columns().is_some()
     }
 
     /// Whether no part has duplicates, and each two parts have different texts in some column.
@@ -201,33 +239,5 @@ impl<'s, 't> Select<'s, 't> {
             let has_positions = !part.items.iter().any(|item| part.is_star(item));
             has_positions && (part.is_distinct || part.has_unique_rows()) && parts.iter().take(at).all(|other| differ(part, other))
         })
-    }
-
-    /// The facts of its result, which has this schema.
-    pub(super) fn result(&self, schema: Schema) -> Facts {
-        let tokens = self.tokens;
-        let mut result = Facts::new(schema.clone());
-        let passes = |alias: &str, name: &str| {
-            self.items.iter().any(|item| match tokens.column(item) {
-                Some((view, column)) => {
-                    let keeps_name = tokens.key(item.end) != "as" || tokens.name(item.end + 1) == Some(name);
-                    column == name && view.is_none_or(|view| view == alias) && keeps_name
-                }
-                None => self.is_star(item) && tokens.name(item.start).is_none_or(|view| view == alias),
-            })
-        };
-        for (alias, view) in self.views() {
-            let passed = view.clone().only(|name| passes(alias, name));
-            if self.only_view().is_some() {
-                result.keys.clone_from(&passed.keys);
-            }
-            result.extend(passed);
-        }
-        let all = self.is_distinct.then(|| (0..schema.columns.len()).collect());
-        for positions in self.group_columns().filter(|_| self.items.len() == schema.columns.len()).into_iter().chain(all) {
-            let name = |at: &usize| schema.columns.get(*at).filter(|column| !column.nullable).map(|column| column.name.clone());
-            result.keys.extend(positions.iter().map(name).collect::<Option<Vec<_>>>());
-        }
-        result
     }
 }

@@ -2,9 +2,12 @@
 
 use super::clause::Role;
 use super::edit::{Edit, Holder, Slot, contract_of, mutate, output, query_result, views};
-use super::facts::{Facts, Typer};
+use super::facts::{Facts, Typer, is_exact};
 use super::operators::patches;
+use super::result::Rows;
+use super::scopes::Scopes;
 use super::tokens::Tokens;
+use crate::fingerprint::Fingerprint;
 use runi_lang::ast::{Action, DoBlock, Scenario, SinkRoute, Sql, StepBody, StepDef, StepUse};
 use runi_lang::check::{Lookup, StepEntry};
 use runi_lang::workspace::Workspace;
@@ -38,6 +41,7 @@ pub(super) struct Site {
     pub(super) bytes: Range<usize>,
     /// The reusable step that it belongs to.
     pub(super) step: Option<String>,
+    pub(super) fingerprint: Fingerprint,
     content: Content,
 }
 
@@ -60,8 +64,10 @@ impl Site {
             Content::Sql { text, slot, compiled, role, bindings } => (text, slot, compiled, role, bindings),
         };
         let tokens = Tokens::new(text);
-        let variants = patches(&tokens).into_iter().map(|patch| {
-            let is_equivalent = role.is_equivalent(Typer { engine, bindings }, text, &tokens, &patch);
+        let typer = Typer { engine, bindings };
+        let scopes = if let Role::Query(views) = role { Scopes::new(typer, &tokens, views) } else { Scopes::default() };
+        let variants = patches(&tokens, &scopes).into_iter().map(|patch| {
+            let is_equivalent = role.is_equivalent(typer, text, &tokens, &scopes, &patch);
             let Range { start, end } = patch.bytes;
             let edit = Edit::Sql(*slot, compiled.clone(), patch.apply(text));
             let (start, end) = (self.bytes.start + start, self.bytes.start + end);
@@ -86,13 +92,26 @@ pub(super) struct Finder<'a> {
     pub(super) pipeline: &'a Pipeline,
     /// The file of the part that is being visited.
     pub(super) path: String,
+    pub(super) text: Arc<str>,
+    /// The name of its step, scenario or contract.
+    owner: String,
     step: Option<String>,
     sites: Vec<Site>,
 }
 
 impl<'a> Finder<'a> {
     pub(super) fn new(workspace: &'a Workspace, lookup: &'a dyn Lookup, engine: &'a dyn SqlEngine, pipeline: &'a Pipeline) -> Self {
-        Self { workspace, lookup, engine, pipeline, path: String::new(), step: None, sites: Vec::new() }
+        Self {
+            workspace,
+            lookup,
+            engine,
+            pipeline,
+            path: String::new(),
+            text: Arc::default(),
+            owner: String::new(),
+            step: None,
+            sites: Vec::new(),
+        }
     }
 
     pub(super) fn find(mut self, source: &Source<'_>) -> Vec<Site> {
@@ -120,9 +139,21 @@ impl<'a> Finder<'a> {
         self.sites
     }
 
-    pub(super) fn enter(&mut self, path: &str, step: Option<&StepDef>) {
-        path.clone_into(&mut self.path);
-        self.step = step.map(|step| step.name.value.clone());
+    pub(super) fn enter(&mut self, path: &str, owner: &str) {
+        if self.path != path {
+            (self.path, self.text) = (path.to_owned(), self.workspace.text(path).unwrap_or_default());
+        }
+        (self.owner, self.step) = (owner.to_owned(), None);
+    }
+
+    pub(super) fn enter_step(&mut self, path: &str, step: &StepDef) {
+        self.enter(path, &step.display_name());
+        self.step = Some(step.name.value.clone());
+    }
+
+    fn add(&mut self, bytes: Range<usize>, content: Content) {
+        let fingerprint = Fingerprint::of_part(&self.owner, &self.text, &bytes);
+        self.sites.push(Site { path: self.path.clone(), bytes, step: self.step.clone(), fingerprint, content });
     }
 
     /// Adds an SQL text of the current file. `compiled` is its form in the pipeline.
@@ -130,20 +161,20 @@ impl<'a> Finder<'a> {
         // The compiler ends the text in a cast with a line break.
         let compiled = compiled.find(&format!("({}\n)", sql.text)).map_or(0..compiled.len(), |at| at + 1..at + 1 + sql.text.len());
         let content = Content::Sql { text: sql.text.clone(), slot, compiled, role, bindings: bindings.clone() };
-        self.sites.push(Site { path: self.path.clone(), bytes: sql.range.into(), step: self.step.clone(), content });
+        self.add(sql.range.into(), content);
     }
 
     /// Adds a mutant that replaces a whole part of the current file.
     pub(super) fn whole(&mut self, operator: &'static str, bytes: Range<usize>, replacement: &str, edit: Edit, is_equivalent: bool) {
         let change = Change { path: self.path.clone(), start: bytes.start, end: bytes.end, replacement: replacement.to_owned(), operator };
         let content = Content::Whole(Variant { change, edit, is_equivalent });
-        self.sites.push(Site { path: self.path.clone(), bytes, step: self.step.clone(), content });
+        self.add(bytes, content);
     }
 
     /// The range from the tag before a body to the end of the body.
     pub(super) fn with_tag(&self, tag: &str, body: impl Into<Range<usize>>) -> Range<usize> {
         let body = body.into();
-        let start = self.workspace.text(&self.path).and_then(|text| text.get(..body.start)?.rfind(tag));
+        let start = self.text.get(..body.start).and_then(|text| text.rfind(tag));
         start.unwrap_or(body.start)..body.end
     }
 
@@ -158,7 +189,7 @@ impl<'a> Finder<'a> {
         let definition;
         let body = match source {
             Source::Step(path, step) => {
-                self.enter(path, Some(step));
+                self.enter_step(path, step);
                 uses.as_ref().map(|_| &step.body)?
             }
             Source::Scenario(scenario) => {
@@ -166,10 +197,11 @@ impl<'a> Finder<'a> {
                 if uses.is_some() {
                     let entry = self.definition(scenario, step)?;
                     definition = self.lookup.step_body(&entry.key)?;
-                    self.enter(&entry.key.path, Some(&definition));
+                    self.arguments(at, step, &entry.key.path, &definition, facts);
+                    self.enter_step(&entry.key.path, &definition);
                     &definition.body
                 } else {
-                    self.enter(&pipeline.origin.path, None);
+                    self.enter(&pipeline.origin.path, &format!("{}/{}", pipeline.slug, node.name));
                     &step.body
                 }
             }
@@ -200,12 +232,19 @@ impl<'a> Finder<'a> {
     fn rows(&mut self, node: usize, rows: &RowsNode, body: &StepBody, input: &Facts) -> Option<()> {
         let typer = Typer { engine: self.engine, bindings: &rows.bindings };
         let within = input.within(typer, rows)?;
+        let guards: Vec<String> = rows.when.iter().map(|guard| guard.sql.clone()).collect();
         for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
-            let others = rows.when.iter().enumerate().filter(|(other, _)| *other != at);
-            let known = others.fold(input.clone(), |facts, (_, other)| facts.assuming(typer, &other.sql));
+            let others = Rows::new(input.clone()).others(typer, &guards, at);
+            let protects = others.len() + 1 < guards.len();
+            let known = others.into_iter().fold(input.clone(), |facts, other| facts.assuming(typer, other));
             // It does not matter whether the guard chooses a row that the step would not change.
             let reads = input.typed(typer, &guard.sql)?.reads;
-            let known = known.with_values_in(|name| reads.iter().any(|(read, _)| read == name) && ignores_null(typer, rows, &within, name));
+            let known = known
+                .with_values_in(|name| !protects && reads.iter().any(|(read, _)| read == name) && ignores_null(typer, rows, &within, name));
+            let known = changes_value(typer, input, rows, body)
+                .filter(|_| !protects)
+                .into_iter()
+                .fold(known, |known, sql| known.promising(typer, &sql));
             let is_idle = known.always(typer, &guard.sql);
             let edit = Edit::Sql(Slot::Guard(node, at), 0..guard.sql.len(), "true".to_owned());
             self.whole("drop-guard", self.with_tag("@when", clause.sql.range), "", edit, is_idle);
@@ -271,19 +310,19 @@ impl<'a> Finder<'a> {
     fn outputs(&mut self, scenario: &Scenario, facts: &[Facts]) {
         let pipeline = self.pipeline;
         let typer = Typer { engine: self.engine, bindings: &pipeline.variables };
-        self.enter(&pipeline.origin.path, None);
+        self.enter(&pipeline.origin.path, &pipeline.slug);
         for (at, check) in pipeline.checks.iter().enumerate() {
             let written = scenario.checks.iter().find(|written| u32::from(written.sql.range.start()) == check.origin.offset);
             let (Some(written), Some(facts)) = (written, facts.get(check.input.index())) else { continue };
             let Range { start, end } = self.with_tag("`", written.sql.range);
-            let closed = self.workspace.text(&self.path).and_then(|text| text.get(end..)?.find('`')).map_or(end, |at| end + at + 1);
+            let closed = self.text.get(end..).and_then(|text| text.find('`')).map_or(end, |at| end + at + 1);
             self.promise(start..closed, &written.sql, &check.condition.sql, Slot::Check(at), facts, typer);
         }
         for (at, sink) in pipeline.sinks.iter().enumerate().filter(|(_, sink)| sink.route != Route::Invalid) {
             let Some(mut facts) = facts.get(sink.input.index()).cloned() else { continue };
             let written = scenario.sinks.iter().zip(scenario.sink_names()).find(|(_, name)| *name == sink.name);
             if let (Some(SinkRoute::When(sql)), Route::When(compiled)) = (written.map(|(written, _)| &written.route), &sink.route) {
-                self.enter(&pipeline.origin.path, None);
+                self.enter(&pipeline.origin.path, &pipeline.slug);
                 self.sql(sql, compiled, Slot::Route(at), Role::Filter(facts.clone()), typer.bindings);
                 facts = facts.assuming(typer, compiled);
             }
@@ -316,6 +355,19 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
     });
     let contracts = pipeline.nodes.iter().skip(node).map(|later| &later.contract).chain(pipeline.sinks.iter().map(|sink| &sink.contract));
     in_steps || contracts.flatten().any(|binding| binding.contract.field(column).is_some())
+}
+
+/// For a step that only gives a column another value: the condition for the rows that it would change.
+fn changes_value(typer: Typer<'_>, input: &Facts, rows: &RowsNode, body: &StepBody) -> Option<String> {
+    let ([RowAction::Assign(compiled)], [DoBlock { action: Action::Assign(written), .. }]) =
+        (rows.actions.as_slice(), body.actions.as_slice())
+    else {
+        return None;
+    };
+    let ([(column, _)], [(_, value)]) = (compiled.as_slice(), written.as_slice()) else { return None };
+    let (old, new) = (&input.schema.get(column)?.ty, input.typed(typer, &value.text)?);
+    let is_comparable = is_exact(old) && is_exact(&new.ty) && (*old == new.ty || (old.is_numeric() && new.ty.is_numeric()));
+    (is_comparable && new.fallible.is_none() && rows.then.is_empty()).then(|| format!("{} <> ({}\n)", quote_name(column), value.text))
 }
 
 /// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.

@@ -171,6 +171,21 @@ impl<'t> Tokens<'t> {
         parts
     }
 
+    /// The conditions that `and` joins in a span. One with an `or` is a single condition.
+    pub(super) fn conjuncts(&self, span: &Span) -> Vec<Span> {
+        self.split(span, if self.split(span, &["or"]).len() > 1 { &[] } else { &["and"] })
+    }
+
+    /// Whether a comparison ends with `= 1` from this token on.
+    pub(super) fn is_one(&self, at: usize) -> bool {
+        self.key(at) == "=" && self.token(at + 1) == "1" && self.around(at, &["and", "or"]).end == at + 2
+    }
+
+    /// Whether a token after the arguments of an aggregate changes which rows it sees.
+    pub(super) fn is_modifier(&self, at: usize) -> bool {
+        matches!(self.key(at), "over" | "filter" | "within" | "ignore" | "respect")
+    }
+
     /// Whether a token ends an expression.
     pub(super) fn is_clause(&self, at: usize) -> bool {
         let is_comparison = |distinct: usize| self.key(distinct) == "distinct" && matches!(self.before(distinct), "is" | "not");

@@ -1,4 +1,4 @@
-//! `runi test --changed-since`: finds the tests that a branch has touched.
+//! `runi test --changed-since`: finds the tests and the mutants that a branch has touched.
 
 use super::formats::TestFormat;
 use crate::cli::Global;
@@ -17,15 +17,14 @@ use std::time::Duration;
 
 /// Keeps the tests that are new or different in the working copy, compared with the merge base of `revision` and `HEAD`.
 pub(super) fn retain(tests: &mut Vec<Test<'_>>, suite: &Suite<'_>, revision: &str, global: &Global) -> Result<(), CommandError> {
-    let pair = Request::Since(revision.to_owned()).open(suite.root)?;
-    // If the old version cannot be compiled, all tests run.
-    let known = fingerprints(&Global { files: Some(pair.base.tree), ..global.clone() }, suite.root).unwrap_or_default();
+    let of_tests = |old: &Suite<'_>| old.fingerprints(&old.tests(&Selection::default())).into_iter().flatten().collect();
+    let known = known(suite.root, revision, global, of_tests)?;
     let mut now = suite.fingerprints(tests).into_iter();
     tests.retain(|_| now.next().flatten().is_none_or(|fingerprint| !known.contains(&fingerprint)));
     Ok(())
 }
 
-/// Prints an error of [`retain`] as a test that cannot run, because an empty report would look as if nothing had failed.
+/// Prints an error of [`retain`] or [`known`] as a test that cannot run, because an empty report would look as if nothing had failed.
 pub(super) fn report(error: CommandError, format: TestFormat, suite: &Suite<'_>, shell: &Shell) -> CommandError {
     if matches!(format, TestFormat::Human | TestFormat::Json) {
         return error;
@@ -35,10 +34,18 @@ pub(super) fn report(error: CommandError, format: TestFormat, suite: &Suite<'_>,
     super::print(&[TestRuns::once(result, Duration::ZERO)], format, suite.root, shell).err().unwrap_or(error)
 }
 
-fn fingerprints(global: &Global, root: &Path) -> Result<BTreeSet<Fingerprint>, CommandError> {
-    let (workspace, _) = workspace::check(global)?;
+/// The fingerprints that `collect` finds in the merge base of `revision` and `HEAD`. If this version cannot be compiled, there are none.
+pub(super) fn known(
+    root: &Path,
+    revision: &str,
+    global: &Global,
+    collect: impl FnOnce(&Suite<'_>) -> BTreeSet<Fingerprint>,
+) -> Result<BTreeSet<Fingerprint>, CommandError> {
+    let pair = Request::Since(revision.to_owned()).open(root)?;
+    let Ok((workspace, _)) = workspace::check(&Global { files: Some(pair.base.tree), ..global.clone() }) else {
+        return Ok(BTreeSet::new());
+    };
     let engine = workspace::engine();
-    let pipelines = workspace.pipelines(&*engine, &[])?;
-    let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*engine, root };
-    Ok(suite.fingerprints(&suite.tests(&Selection::default())).into_iter().flatten().collect())
+    let Ok(pipelines) = workspace.pipelines(&*engine, &[]) else { return Ok(BTreeSet::new()) };
+    Ok(collect(&Suite { workspace: &workspace, pipelines: &pipelines, engine: &*engine, root }))
 }

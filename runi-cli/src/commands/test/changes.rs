@@ -1,6 +1,7 @@
 //! Waits until a file of the workspace changes.
 //!
-//! Linux reports changes. On other systems, and if Linux refuses to watch more directories, the sizes and times of all files are compared.
+//! Linux reports changes. On other systems, with `--poll`, and if Linux refuses to watch more directories, the sizes and times of all files are
+//! compared. No code exists only for other systems, so the tests on Linux run all of it.
 
 use std::fs::DirEntry;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,55 +11,72 @@ use std::time::{Duration, Instant};
 /// Directories that are not watched. Tests themselves write to `.runi`, and the others are large and rarely have inputs of tests.
 const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
 /// The shortest time between two comparisons.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A way to learn about changes below a directory.
+trait Source {
+    fn has_changes(&self, root: &Path) -> bool;
+
+    /// `None` if later changes would be missed.
+    fn wait(&mut self, root: &Path) -> Option<()>;
+}
+
+type Open = fn(&Path) -> Option<Box<dyn Source>>;
+
+/// The sources that this system has besides [`Listing`].
+const REPORTED: &[Open] = &[
+    #[cfg(target_os = "linux")]
+    linux::Events::open,
+];
 
 pub(super) struct Changes {
     root: PathBuf,
-    #[cfg(target_os = "linux")]
-    events: Option<linux::Events>,
-    /// The digest of all names, sizes and times, unless the system reports changes.
-    listing: Option<u64>,
+    source: Box<dyn Source>,
 }
 
 impl Changes {
-    pub(super) fn new(root: &Path) -> Self {
-        #[cfg(target_os = "linux")]
-        if let Some(events) = linux::Events::new(root) {
-            return Self { root: root.to_owned(), events: Some(events), listing: None };
-        }
-        Self {
-            root: root.to_owned(),
-            #[cfg(target_os = "linux")]
-            events: None,
-            listing: Some(listing(root)),
-        }
+    pub(super) fn new(root: &Path, poll: bool) -> Self {
+        let reported = REPORTED.iter().filter(|_| !poll).find_map(|open| open(root));
+        Self { root: root.to_owned(), source: reported.unwrap_or_else(|| Box::new(Listing::of(root))) }
     }
 
     /// Whether something has changed since the last [`Self::wait`].
     pub(super) fn are_waiting(&self) -> bool {
-        #[cfg(target_os = "linux")]
-        if let Some(events) = &self.events {
-            return events.arrive_within(Some(Duration::ZERO));
-        }
-        self.listing != Some(listing(&self.root))
+        self.source.has_changes(&self.root)
     }
 
     pub(super) fn wait(&mut self) {
-        #[cfg(target_os = "linux")]
-        if let Some(events) = &self.events {
-            if events.wait(&self.root).is_some() {
-                return;
-            }
-            self.events = None;
+        if self.source.wait(&self.root).is_none() {
+            *self = Self::new(&self.root, true);
         }
+    }
+}
+
+/// The digest of all names, sizes and times.
+#[derive(PartialEq)]
+struct Listing(u64);
+
+impl Listing {
+    fn of(root: &Path) -> Self {
+        let mut hasher = DefaultHasher::new();
+        walk(root, |entry, _| (entry.path(), entry.metadata().ok().map(|file| (file.len(), file.modified().ok()))).hash(&mut hasher));
+        Self(hasher.finish())
+    }
+}
+
+impl Source for Listing {
+    fn has_changes(&self, root: &Path) -> bool {
+        *self != Self::of(root)
+    }
+
+    fn wait(&mut self, root: &Path) -> Option<()> {
         loop {
             let start = Instant::now();
-            let now = Some(listing(&self.root));
-            if std::mem::replace(&mut self.listing, now) != now {
-                return;
+            if std::mem::replace(self, Self::of(root)) != *self {
+                return Some(());
             }
-            // A large workspace takes at most a tenth of a core.
-            std::thread::sleep(PAUSE.max(start.elapsed() * 9));
+            // A large workspace takes at most a fifth of a core.
+            std::thread::sleep(PAUSE.max(start.elapsed() * 4));
         }
     }
 }
@@ -76,14 +94,9 @@ fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
     }
 }
 
-fn listing(root: &Path) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    walk(root, |entry, _| (entry.path(), entry.metadata().ok().map(|file| (file.len(), file.modified().ok()))).hash(&mut hasher));
-    hasher.finish()
-}
-
 #[cfg(target_os = "linux")]
 mod linux {
+    use super::Source;
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
     use rustix::io::Errno;
@@ -100,9 +113,10 @@ mod linux {
     pub(super) struct Events(OwnedFd);
 
     impl Events {
-        pub(super) fn new(root: &Path) -> Option<Self> {
+        pub(super) fn open(root: &Path) -> Option<Box<dyn Source>> {
             let events = Self(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?);
-            events.watch(root).map(|()| events)
+            events.watch(root)?;
+            Some(Box::new(events))
         }
 
         /// Watches directories and not files, because editors replace files. `None` if the system has reached its limit.
@@ -117,13 +131,18 @@ mod linux {
             is_complete.then_some(())
         }
 
-        pub(super) fn arrive_within(&self, time: Option<Duration>) -> bool {
+        fn arrive_within(&self, time: Option<Duration>) -> bool {
             let time = time.and_then(|time| Timespec::try_from(time).ok());
             poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref()).is_ok_and(|ready| ready > 0)
         }
+    }
 
-        /// `None` if later changes would be missed.
-        pub(super) fn wait(&self, root: &Path) -> Option<()> {
+    impl Source for Events {
+        fn has_changes(&self, _: &Path) -> bool {
+            self.arrive_within(Some(Duration::ZERO))
+        }
+
+        fn wait(&mut self, root: &Path) -> Option<()> {
             self.arrive_within(None);
             let (start, mut has_directories) = (Instant::now(), false);
             let mut buffer = [MaybeUninit::uninit(); 4096];

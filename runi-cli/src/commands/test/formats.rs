@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 /// The size after which Markdown shows no further failures. A comment on GitHub has at most 65,536 characters.
-const MARKDOWN_BYTES: usize = 40_000;
+pub(super) const MARKDOWN_BYTES: usize = 40_000;
 /// The maximum number of characters in one block of code.
 const BLOCK_CHARACTERS: usize = 10_000;
 
@@ -36,44 +36,73 @@ pub(super) fn counts(tests: &[TestRuns]) -> String {
     )
 }
 
-fn file_and_line(test: &TestRuns) -> (&str, &str) {
-    let place = &test.result.place;
-    place.rsplit_once(':').unwrap_or((place, "1"))
+/// A test or a mutant, as JUnit and GitHub show it.
+pub(super) struct Entry {
+    pub(super) name: String,
+    /// `path:line`.
+    pub(super) place: String,
+    pub(super) duration: Duration,
+    pub(super) problem: Option<Problem>,
 }
 
-fn is_broken(test: &TestRuns) -> bool {
-    !test.flaky && matches!(test.result.outcome, Outcome::Broken { .. })
+pub(super) struct Problem {
+    /// One word. [`BROKEN`] is an error in JUnit, and the others are failures.
+    pub(super) kind: &'static str,
+    pub(super) message: String,
+    pub(super) text: String,
+}
+
+const BROKEN: &str = "broken";
+const FLAKY: &str = "flaky";
+
+impl Entry {
+    fn file_and_line(&self) -> (&str, &str) {
+        self.place.rsplit_once(':').unwrap_or((&self.place, "1"))
+    }
+}
+
+pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
+    let entry = |test: &TestRuns| {
+        let (kind, message) = match &test.result.outcome {
+            _ if test.flaky => (FLAKY, format!("the test failed in {} of {} runs", test.failures, test.runs)),
+            Outcome::Broken { message } => (BROKEN, message.clone()),
+            _ => ("failed", "the rows differ from the expected ones".to_owned()),
+        };
+        let problem = (!test.result.is_ok()).then(|| Problem { kind, message, text: test.to_text() });
+        Entry {
+            name: format!("{} {}", test.result.kind, test.result.name),
+            place: test.result.place.clone(),
+            duration: test.duration,
+            problem,
+        }
+    };
+    tests.iter().map(entry).collect()
 }
 
 /// One `testsuite` for each file. `prefix` is the workspace's directory in its repository.
-pub(super) fn junit(tests: &[TestRuns], prefix: &str) -> String {
-    let totals = |tests: &[&TestRuns]| {
-        let errors = tests.iter().filter(|test| is_broken(test)).count();
-        let failures = tests.iter().filter(|test| !test.result.is_ok()).count() - errors;
+pub(super) fn junit(tests: &[Entry], prefix: &str) -> String {
+    let totals = |tests: &[&Entry]| {
+        let errors = tests.iter().filter(|test| test.problem.as_ref().is_some_and(|problem| problem.kind == BROKEN)).count();
+        let failures = tests.iter().filter(|test| test.problem.is_some()).count() - errors;
         let time = tests.iter().map(|test| test.duration).sum::<Duration>().as_secs_f64();
         format!(r#"tests="{}" failures="{failures}" errors="{errors}" time="{time:.3}""#, tests.len())
     };
-    let all: Vec<&TestRuns> = tests.iter().collect();
-    let mut files: BTreeMap<&str, Vec<&TestRuns>> = BTreeMap::new();
-    tests.iter().for_each(|test| files.entry(file_and_line(test).0).or_default().push(test));
+    let all: Vec<&Entry> = tests.iter().collect();
+    let mut files: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
+    tests.iter().for_each(|test| files.entry(test.file_and_line().0).or_default().push(test));
     let mut out = format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites name=\"runi test\" {}>\n", totals(&all));
     for (file, tests) in files {
         let file = xml(&repository_path(prefix, file));
         let _ = writeln!(out, r#"  <testsuite name="{file}" {} skipped="0">"#, totals(&tests));
         for test in tests {
-            let (name, line) = (xml(&format!("{} {}", test.result.kind, test.result.name)), xml(file_and_line(test).1));
+            let (name, line) = (xml(&test.name), xml(test.file_and_line().1));
             let time = test.duration.as_secs_f64();
             let _ = write!(out, r#"    <testcase name="{name}" classname="{file}" file="{file}" line="{line}" time="{time:.3}""#);
-            let (element, kind, message) = match &test.result.outcome {
-                _ if test.result.is_ok() => {
-                    out.push_str("/>\n");
-                    continue;
-                }
-                _ if test.flaky => ("failure", "flaky", format!("the test failed in {} of {} runs", test.failures, test.runs)),
-                Outcome::Broken { message } => ("error", "broken", message.clone()),
-                _ => ("failure", "failed", "the rows differ from the expected ones".to_owned()),
+            let Some(Problem { kind, message, text }) = &test.problem else {
+                out.push_str("/>\n");
+                continue;
             };
-            let (message, text) = (xml(&message), xml(&test.to_text()));
+            let (element, message, text) = (if *kind == BROKEN { "error" } else { "failure" }, xml(message), xml(text));
             let _ = writeln!(out, ">\n      <{element} type=\"{kind}\" message=\"{message}\">{text}</{element}>\n    </testcase>");
         }
         out.push_str("  </testsuite>\n");
@@ -96,13 +125,13 @@ fn xml(text: &str) -> String {
 }
 
 /// One annotation for each test that has not passed.
-pub(super) fn github(tests: &[TestRuns], prefix: &str) -> String {
+pub(super) fn github(tests: &[Entry], prefix: &str) -> String {
     let mut out = String::new();
-    for test in tests.iter().filter(|test| !test.result.is_ok()) {
-        let (file, line) = file_and_line(test);
-        let title = format!("{}{} {}", if test.flaky { "flaky " } else { "" }, test.result.kind, test.result.name);
+    for (test, problem) in tests.iter().filter_map(|test| Some((test, test.problem.as_ref()?))) {
+        let (file, line) = test.file_and_line();
+        let title = format!("{}{}", if problem.kind == FLAKY { "flaky " } else { "" }, test.name);
         let [file, line, title] = [repository_path(prefix, file).as_str(), line, title.as_str()].map(escape_github_property);
-        let _ = writeln!(out, "::error file={file},line={line},title={title}::{}", escape_github_text(test.to_text().trim()));
+        let _ = writeln!(out, "::error file={file},line={line},title={title}::{}", escape_github_text(problem.text.trim()));
     }
     out
 }

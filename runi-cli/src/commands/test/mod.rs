@@ -61,6 +61,9 @@ pub(crate) struct TestArgs {
     /// After each change of a file, run the tests that it touches
     #[arg(long, conflicts_with_all = ["artifact", "update", "review", "format", "changed_since", "partition"])]
     pub watch: bool,
+    /// Find changes by the times of files, for example in a network file system
+    #[arg(long, requires = "watch")]
+    pub poll: bool,
     #[command(flatten)]
     pub coverage: coverage::CoverageArgs,
     #[command(flatten)]
@@ -130,8 +133,8 @@ fn print(results: &[TestRuns], format: TestFormat, root: &Path, shell: &Shell) -
     match format {
         TestFormat::Human => results.iter().for_each(|result| shell.print(&result.to_text())),
         TestFormat::Json => shell.print_json(results)?,
-        TestFormat::Junit => shell.print(&formats::junit(results, &comparison::prefix(root))),
-        TestFormat::Github => shell.print(&formats::github(results, &comparison::prefix(root))),
+        TestFormat::Junit => shell.print(&formats::junit(&formats::entries(results), &comparison::prefix(root))),
+        TestFormat::Github => shell.print(&formats::github(&formats::entries(results), &comparison::prefix(root))),
         TestFormat::Markdown => shell.print(&formats::markdown(results)),
     }
     Ok(())

@@ -1,24 +1,19 @@
 //! `runi test --mutants`: reports the mistakes that the tests would not notice.
 
-use super::TestArgs;
-use super::formats::TestFormat;
+use super::formats::{self, Entry, MARKDOWN_BYTES, Problem, TestFormat};
+use super::{TestArgs, changed};
 use crate::cli::Global;
+use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::text::elapsed;
 use crate::shell::{Shell, Tone};
-use crate::workspace;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use runi_diff::git::Repository;
-use runi_lang::workspace::Workspace;
-use runi_lang::workspace::files::FileTree;
 use runi_model::text::plural;
-use runi_test::mutants::{Counts, Mutants};
+use runi_test::mutants::{Mutants, Report, Survivor, Untested};
+use runi_test::runs::TestRuns;
 use runi_test::suite::{Selection, Suite};
-use similar::{DiffTag, TextDiff};
-use std::collections::BTreeMap;
-use std::ops::Range;
-use std::path::Path;
+use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Args)]
@@ -29,31 +24,24 @@ pub(crate) struct MutantArgs {
 }
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (start, json) = (Instant::now(), args.format == TestFormat::Json);
-    if !json && args.format != TestFormat::Human {
-        return Err(CommandError::usage("`--mutants` has only the formats `human` and `json`").hint("runi test --mutants --format json"));
-    }
-    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], json, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
-    let (root, engine) = (workspace::root(global)?, workspace::engine());
-    let selection = Selection::select(&workspace, &args.names)?;
-    let changes = args.changed_since.as_ref().map(|revision| changed_bytes(&workspace, &root, revision)).transpose()?;
-    let touched = |path: &str, bytes: Range<usize>| {
-        let overlaps = |changed: &Range<usize>| changed.start < bytes.end && bytes.start < changed.end;
-        changes.as_ref().is_none_or(|changes| changes.get(path).is_some_and(|changed| changed.iter().any(overlaps)))
-    };
-    let suite = Suite { workspace: &workspace, pipelines: &pipelines, engine: &*engine, root: &root };
-    let mut mutants = match Mutants::find(suite, &selection, &touched) {
+    let start = Instant::now();
+    Ok(super::with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))?.unwrap_or_else(|exit| exit))
+}
+
+fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let selection = Selection::select(suite.workspace, &args.names)?;
+    let known = args.changed_since.as_ref().map(|revision| changed::known(suite.root, revision, global, Mutants::fingerprints));
+    let known = known.transpose().map_err(|error| changed::report(error, args.format, suite, shell))?.unwrap_or_default();
+    let mut mutants = match Mutants::find(*suite, &selection, &known) {
         Ok(mutants) => mutants,
         Err(failed) => {
-            if json {
+            let tests = plural(failed.len() as u64, "test");
+            if args.format == TestFormat::Json {
                 shell.print_json(&serde_json::json!({ "failed": failed }))?;
             } else {
-                failed.iter().for_each(|result| shell.print(&result.to_text()));
+                let failed: Vec<TestRuns> = failed.into_iter().map(|result| TestRuns::once(result, Duration::ZERO)).collect();
+                super::print(&failed, args.format, suite.root, shell)?;
             }
-            let tests = plural(failed.len() as u64, "test");
             shell.status(Tone::Bad, "Stopped", &format!("{tests} failed without a mutant; make `runi test` pass first"));
             return Ok(Exit::Problems);
         }
@@ -73,34 +61,48 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
         CommandError::environment(format!("a mutant could not be tested: {message}"))
             .hint("check that the temporary directory has free space")
     })?;
-    if json {
-        shell.print_json(&report)?;
-    } else {
-        shell.print(&report.to_text());
+    match args.format {
+        TestFormat::Human => shell.print(&report.to_text()),
+        TestFormat::Json => shell.print_json(&report)?,
+        TestFormat::Junit => shell.print(&formats::junit(&entries(&report), &comparison::prefix(suite.root))),
+        TestFormat::Github => shell.print(&formats::github(&entries(&report), &comparison::prefix(suite.root))),
+        TestFormat::Markdown => shell.print(&markdown(&report)),
     }
-    let Counts { caught, survived, untested, equivalent, invalid } = report.counts;
-    let summary = format!("{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, {invalid} invalid");
     let (tone, exit) = if report.is_ok() { (Tone::Good, Exit::Ok) } else { (Tone::Bad, Exit::Problems) };
-    shell.status(tone, "Mutants", &format!("{summary} in {}", elapsed(start)));
+    shell.status(tone, "Mutants", &format!("{} in {}", report.counts, elapsed(start)));
     Ok(exit)
 }
 
-/// The lines of each file that differ from the merge base with a revision, as ranges of bytes. Removed lines are an empty range.
-fn changed_bytes(workspace: &Workspace, root: &Path, revision: &str) -> Result<BTreeMap<String, Vec<Range<usize>>>, CommandError> {
-    let repository = Repository::discover(root)?;
-    let base = repository.tree(&repository.merge_base(&repository.resolve(revision)?, &repository.head_commit()?)?)?;
-    let mut changes = BTreeMap::new();
-    for path in workspace.paths() {
-        let Some(new) = workspace.text(path).filter(|new| !base.has_content(path, new.as_bytes())) else { continue };
-        // A file that the base lacks is new in all of its lines.
-        let old = String::from_utf8_lossy(&base.read(path).unwrap_or_default()).into_owned();
-        // Git may convert the ends of lines.
-        let (old_lines, new_lines): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-        let starts: Vec<usize> = std::iter::once(0).chain(new.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        let offset = |line: usize| starts.get(line).copied().unwrap_or(new.len());
-        let diff = TextDiff::configure().timeout(Duration::from_secs(5)).diff_slices(&old_lines, &new_lines);
-        let changed = diff.ops().iter().filter(|op| op.tag() != DiffTag::Equal);
-        changes.insert(path.to_owned(), changed.map(|op| offset(op.new_range().start)..offset(op.new_range().end)).collect());
+/// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is one that fails.
+fn entries(report: &Report) -> Vec<Entry> {
+    let mutant = |mutant: &Survivor, problem| {
+        let Survivor { operator, path, line, column, replacement, .. } = mutant;
+        // Several mutants can have one place, and CI systems need unique names.
+        let replacement = if replacement.is_empty() { "nothing" } else { replacement };
+        let name = format!("mutant {line}:{column} {operator}: {} → {replacement}", mutant.original);
+        let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
+        Entry { name, place: format!("{path}:{line}"), duration: Duration::ZERO, problem }
+    };
+    let survived = |survivor: &Survivor| {
+        mutant(survivor, Some(Problem { kind: "survived", message: "no test notices this change".to_owned(), text: survivor.to_text() }))
+    };
+    let untested = |untested: &Untested| {
+        let Untested { kind, name, path, line } = untested;
+        let problem = Some(Problem { kind: "untested", message: format!("the {kind} has no tests"), text: untested.to_text() });
+        Entry { name: format!("{kind} {name}"), place: format!("{path}:{line}"), duration: Duration::ZERO, problem }
+    };
+    let caught = report.caught.iter().map(|caught| mutant(caught, None));
+    report.survivors.iter().map(survived).chain(report.untested.iter().map(untested)).chain(caught).collect()
+}
+
+fn markdown(report: &Report) -> String {
+    let mut out = format!("### Runi mutants: {} {}\n", if report.is_ok() { "✅" } else { "❌" }, report.counts);
+    let mut problems = report.survivors.iter().map(Survivor::to_text).chain(report.untested.iter().map(Untested::to_text)).peekable();
+    while let Some(text) = problems.next_if(|_| out.len() < MARKDOWN_BYTES) {
+        let _ = write!(out, "\n{}", formats::code_block(&text));
     }
-    Ok(changes)
+    match problems.count() {
+        0 => out,
+        hidden => format!("{out}\n… and {hidden} more, which `runi test --mutants` shows\n"),
+    }
 }

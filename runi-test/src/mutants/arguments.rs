@@ -1,0 +1,133 @@
+//! The mutants of the arguments with which a scenario uses a reusable step, and of the defaults that it relies on.
+
+use super::clause::schemas;
+use super::edit::{Edit, views};
+use super::facts::{Facts, Typer};
+use super::literals::{likeness, next_number, other_day};
+use super::sites::Finder;
+use runi_lang::ast::{Action, ParamType, StepDef, StepUse};
+use runi_lang::check::parse_literal;
+use runi_model::ir::{NodeKind, RowAction, RowsNode};
+use runi_model::schema::Schema;
+use runi_model::sql::{Binding, Bindings};
+use runi_model::types::DataType;
+use std::ops::Range;
+
+impl Finder<'_> {
+    /// `path` is the file of the definition, and `facts` are those of the earlier nodes.
+    pub(super) fn arguments(&mut self, at: usize, step: &StepUse, path: &str, definition: &StepDef, facts: &[Facts]) -> Option<()> {
+        let pipeline = self.pipeline;
+        let node = pipeline.nodes.get(at)?;
+        let (bindings, input) = match &node.kind {
+            NodeKind::Source(_) => return None,
+            NodeKind::Rows(rows) => (&rows.bindings, Some(rows.input)),
+            NodeKind::Query(query) => (&query.bindings, query.views.iter().find(|(name, _)| name == "input").map(|(_, id)| *id)),
+        };
+        let input = input.and_then(|id| facts.get(id.index())).map(|facts| facts.schema.clone()).unwrap_or_default();
+        for param in definition.params.iter().filter(|param| !matches!(param.ty.value, ParamType::Table(_))) {
+            let name = &param.name.value;
+            let Some((text, other)) = bindings.iter().find(|(own, _)| own == name).and_then(|(_, old)| other(old, &input)) else {
+                continue;
+            };
+            let bytes: Range<usize> = if let Some(argument) = step.args.named(name) {
+                self.enter(&pipeline.origin.path, &format!("{}/{}", pipeline.slug, node.name));
+                argument.range.into()
+            } else if let Some(default) = &param.default {
+                self.enter_step(path, definition);
+                default.range.into()
+            } else {
+                continue;
+            };
+            let is_word = text.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+            let quote = self.text.get(bytes.clone()).and_then(|old| old.chars().next()).filter(|c| matches!(c, '"' | '\''));
+            let shown = quote.or((!is_word).then_some('"')).map_or_else(|| text.clone(), |quote| format!("{quote}{text}{quote}"));
+            let kind = with_argument(&node.kind, definition, name, &other);
+            let is_idle = self.has_same_rows(&node.kind, &kind, facts).unwrap_or(false);
+            self.whole("argument", bytes, &shown, Edit::Node(at, Box::new(kind)), is_idle);
+        }
+        Some(())
+    }
+
+    /// Whether two uses of a step provably do the same.
+    fn has_same_rows(&self, old: &NodeKind, new: &NodeKind, facts: &[Facts]) -> Option<bool> {
+        let engine = self.engine;
+        match (old, new) {
+            (NodeKind::Rows(old), NodeKind::Rows(new)) => {
+                let meaning = |rows: &RowsNode| meaning(Typer { engine, bindings: &rows.bindings }, rows, facts.get(rows.input.index())?);
+                Some(meaning(old)? == meaning(new)?)
+            }
+            (NodeKind::Query(old), NodeKind::Query(new)) => {
+                let views = schemas(&views(old, |at| facts.get(at).cloned())?);
+                let form = |bindings: &Bindings| engine.canonical_rows(&old.sql, &views, bindings);
+                Some(old.then.is_empty() && form(&old.bindings)? == form(&new.bindings)?)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The normal forms of the clauses of a step. A condition that all rows satisfy has an empty one.
+fn meaning(typer: Typer<'_>, rows: &RowsNode, input: &Facts) -> Option<Vec<String>> {
+    let form = |facts: &Facts, sql: &str, is_idle: bool| if is_idle { Some(String::new()) } else { Some(facts.form(typer, sql)?.form) };
+    let (within, mut forms) = (input.within(typer, rows)?, Vec::new());
+    forms.extend(rows.when.iter().map(|guard| form(input, &guard.sql, input.always(typer, &guard.sql))));
+    for (action, facts) in rows.actions.iter().zip(&within) {
+        match action {
+            RowAction::Assign(all) => forms.extend(all.iter().flat_map(|(target, sql)| [Some(target.clone()), form(facts, sql, false)])),
+            RowAction::KeepWhere(sql) => forms.push(form(facts, sql, facts.always(typer, sql))),
+            RowAction::DropWhere(sql) => forms.push(form(facts, sql, facts.never_false(typer, &format!("not ({sql}\n)")))),
+            RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
+        }
+    }
+    let output = within.last()?;
+    forms.extend(rows.then.iter().map(|promise| form(output, &promise.sql, output.never_false(typer, &promise.sql))));
+    forms.into_iter().collect()
+}
+
+/// The argument that replaces one, and its text: the next value of its type, or the most similar other column of its type.
+fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
+    match old {
+        Binding::Value { ty, text } => {
+            let text = text.as_deref()?;
+            let other = match ty {
+                DataType::Boolean => (text != "true").to_string(),
+                DataType::Enum(values) => values.iter().find(|value| *value != text)?.clone(),
+                DataType::String => format!("{text}_mutated"),
+                _ if ty.is_numeric() => {
+                    text.strip_prefix('-').map_or_else(|| next_number(text), |rest| Some(format!("-{}", next_number(rest)?)))?
+                }
+                _ => other_day(text)?,
+            };
+            let text = Some(parse_literal(&other, ty).ok()?);
+            Some((other, Binding::Value { ty: ty.clone(), text }))
+        }
+        Binding::Column(name) => {
+            let ty = &input.get(name)?.ty;
+            let others = input.columns.iter().filter(|column| column.name != *name && column.ty == *ty);
+            let other = &others.max_by_key(|column| likeness(name, &column.name))?.name;
+            Some((other.clone(), Binding::Column(other.clone())))
+        }
+        Binding::Table(_) => None,
+    }
+}
+
+fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Binding) -> NodeKind {
+    let mut kind = kind.clone();
+    let bind = |bindings: &mut Bindings| bindings.iter_mut().filter(|(own, _)| own == name).for_each(|(_, old)| old.clone_from(value));
+    match &mut kind {
+        NodeKind::Source(_) => {}
+        NodeKind::Query(query) => bind(&mut query.bindings),
+        NodeKind::Rows(rows) => {
+            bind(&mut rows.bindings);
+            // The compiler has replaced the targets of assignments.
+            for (block, action) in definition.body.actions.iter().zip(&mut rows.actions) {
+                let (Action::Assign(written), RowAction::Assign(compiled), Binding::Column(column)) = (&block.action, action, value) else {
+                    continue;
+                };
+                let targets = written.iter().zip(compiled).filter(|((target, _), _)| target.value.strip_prefix('$') == Some(name));
+                targets.for_each(|(_, (target, _))| target.clone_from(column));
+            }
+        }
+    }
+    kind
+}

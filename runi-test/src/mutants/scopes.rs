@@ -1,0 +1,84 @@
+//! The tables that each `select` of a query can read: the views of the step, the tables of `with`, and subqueries.
+
+use super::clause::schemas;
+use super::facts::{Facts, Typer};
+use super::select::{Select, Views};
+use super::tokens::{Span, Tokens};
+use runi_model::schema::{Column, Schema};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Scopes {
+    /// By the token `select`.
+    pub(super) views: BTreeMap<usize, Views>,
+    /// The subqueries in `from`, by their `(`.
+    pub(super) subqueries: BTreeMap<usize, Facts>,
+    /// The names of the tables of `with`.
+    pub(super) defined: BTreeSet<String>,
+}
+
+impl Scopes {
+    pub(super) fn new(typer: Typer<'_>, tokens: &Tokens<'_>, views: &Views) -> Self {
+        let mut scopes = Self::default();
+        scopes.enter(typer, tokens, &(0..tokens.len()), views);
+        scopes
+    }
+
+    fn enter(&mut self, typer: Typer<'_>, tokens: &Tokens<'_>, level: &Span, outer: &Views) {
+        let mut views = std::borrow::Cow::Borrowed(outer);
+        let mut is_defining = tokens.key(level.start) == "with";
+        let is_recursive = is_defining && tokens.key(level.start + 1) == "recursive";
+        if is_recursive {
+            views.to_mut().clear();
+        }
+        let mut at = level.start;
+        while at < level.end {
+            if tokens.key(at) == "select" {
+                is_defining = false;
+                self.views.insert(at, views.to_vec());
+            }
+            let Some(inside) = tokens.inside(at) else {
+                at += 1;
+                continue;
+            };
+            self.enter(typer, tokens, &inside, &views);
+            if is_defining && matches!(tokens.before(at), "as" | "materialized") && !is_recursive {
+                let start = tokens.start(at, |at| matches!(tokens.key(at), "," | "with"));
+                let name = tokens.name(start).unwrap_or_default();
+                // `t(a, b) as` renames columns.
+                let facts = self.result(typer, tokens, &inside, &views).filter(|_| start + 2 == at);
+                views.to_mut().retain(|(known, _)| !known.eq_ignore_ascii_case(name));
+                views.to_mut().extend(facts.map(|facts| (name.to_owned(), facts)));
+                self.defined.insert(name.to_owned());
+            } else if matches!(tokens.before(at), "from" | "join" | ",") && matches!(tokens.key(at + 1), "select" | "with") {
+                let facts = self.result(typer, tokens, &inside, &views);
+                self.subqueries.extend(facts.map(|facts| (at, facts)));
+            }
+            at = inside.end + 1;
+        }
+    }
+
+    /// Whether some `select` reads a table that is not understood, for example with a list that renames its columns.
+    pub(super) fn has_unknown_tables(&self, tokens: &Tokens<'_>) -> bool {
+        let is_known = |select: Select<'_, '_>| select.tables().iter().all(|table| select.view(table).is_some());
+        !self.views.keys().all(|at| Select::around(tokens, self, at + 1).is_some_and(is_known))
+    }
+
+    /// The facts of the rows of a query. `None` if it has a type error, or reads an outer query.
+    pub(super) fn result(&self, typer: Typer<'_>, tokens: &Tokens<'_>, query: &Span, views: &Views) -> Option<Facts> {
+        let schema = schema(typer, tokens.text(query), views)?;
+        Some(match Select::parts(tokens, self, query.start).as_deref() {
+            Some([only]) => only.result(typer, schema),
+            _ => Facts::new(schema),
+        })
+    }
+}
+
+/// The columns of a query. `None` if it has a type error.
+pub(super) fn schema(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Schema> {
+    let typed = typer.engine.query(sql, &schemas(views), typer.bindings).ok()?;
+    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
+    let schema = Schema { columns: columns.collect() };
+    let has_twins = schema.names().enumerate().any(|(at, name)| schema.names().take(at).any(|earlier| earlier == name));
+    (!has_twins).then_some(schema)
+}
