@@ -3,6 +3,7 @@
 //! A scenario counts as it is compiled, with its steps and contracts but without positions. So an edit of a comment, or of another scenario
 //! in the same file, touches nothing.
 
+use crate::properties::Intent;
 use crate::suite::{Definition, Suite, Test};
 use crate::synthetic::ingredients;
 use runi_lang::ast::{ParamType, StepDef};
@@ -74,6 +75,7 @@ impl Suite<'_> {
                 Definition::ScenarioExample(pipeline, example) => json!([scenario(pipeline)?, part(&text, example.range)?]),
                 Definition::StepExample(step, example) => json!([self.step(step, &text)?, part(&text, example.range)?]),
                 Definition::Synthetic(pipeline, synthetic) => json!([scenario(pipeline)?, generated(pipeline, synthetic)]),
+                Definition::Properties(pipeline, settings) => json!([scenario(pipeline)?, Intent::of(self, pipeline), settings]),
                 Definition::Golden(pipeline, golden) => {
                     let data = |path: &str| files.entry(path.to_owned()).or_insert_with(|| self.data(path)).clone();
                     let data: Vec<String> = paths(pipeline, golden).map(data).collect::<Option<_>>()?;

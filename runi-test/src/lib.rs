@@ -15,6 +15,7 @@ mod limits;
 pub mod mutants;
 mod parallel;
 pub mod partition;
+pub mod properties;
 pub mod report;
 pub mod runs;
 pub mod suite;

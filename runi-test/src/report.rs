@@ -3,6 +3,7 @@
 mod markdown;
 
 use crate::diff::{ChangedCell, InvalidCell, TableDiff};
+use crate::properties::Finding;
 use crate::table::Row;
 use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::diagnostics::quoted_list;
@@ -19,7 +20,7 @@ const CONTEXT: usize = 30;
 
 #[derive(Debug, Serialize)]
 pub struct TestResult {
-    /// `golden`, `example` or `synthetic`.
+    /// `golden`, `example`, `synthetic` or `properties`.
     pub kind: &'static str,
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
     pub name: String,
@@ -40,6 +41,16 @@ pub enum Outcome {
         /// Quarantined rows, if expected rows are missing: often these are the missing ones.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         quarantined: Vec<QuarantinedRow>,
+    },
+    /// All properties of a scenario hold. The notes say what was accepted or not checked.
+    #[serde(rename = "passed")]
+    Held {
+        notes: Vec<String>,
+    },
+    #[serde(rename = "failed")]
+    Violated {
+        findings: Vec<Finding>,
+        notes: Vec<String>,
     },
     /// The test could not run.
     Broken {
@@ -64,7 +75,7 @@ pub struct QuarantinedRow {
 impl TestResult {
     #[must_use]
     pub fn is_ok(&self) -> bool {
-        matches!(self.outcome, Outcome::Passed | Outcome::Updated)
+        matches!(self.outcome, Outcome::Passed | Outcome::Updated | Outcome::Held { .. })
     }
 
     /// Whether it is a golden whose file an update would write.
@@ -87,14 +98,16 @@ impl TestResult {
 
     fn text(&self, shown: usize) -> String {
         let status = match self.outcome {
-            Outcome::Passed => "ok",
+            Outcome::Passed | Outcome::Held { .. } => "ok",
             Outcome::Updated => "updated",
-            Outcome::Failed { .. } => "FAILED",
+            Outcome::Failed { .. } | Outcome::Violated { .. } => "FAILED",
             Outcome::Broken { .. } => "BROKEN",
         };
         let mut out = format!("{status:>8} {} {} ({})\n", self.kind, self.name, self.place);
         match &self.outcome {
             Outcome::Passed | Outcome::Updated => {}
+            Outcome::Held { notes } => write_findings(&mut out, &[], notes),
+            Outcome::Violated { findings, notes } => write_findings(&mut out, findings, notes),
             Outcome::Broken { message } => {
                 line(&mut out, format_args!("         {message}"));
             }
@@ -105,6 +118,17 @@ impl TestResult {
         }
         out
     }
+}
+
+/// The examples keep the indentation of a scenario, so that they can be pasted.
+fn write_findings(out: &mut String, findings: &[Finding], notes: &[String]) {
+    for finding in findings {
+        line(out, format_args!("         error[{}]: {}: {}", finding.code, finding.place, finding.message));
+        line(out, format_args!("           help: {}", finding.help));
+        line(out, format_args!("           {}", finding.about_example()));
+        out.extend(["\n", finding.example.as_str(), "\n"]);
+    }
+    notes.iter().for_each(|note| line(out, format_args!("         note: {note}")));
 }
 
 /// A golden is an earlier output, so its cells change from old to new. An example is what its author expects.

@@ -71,6 +71,8 @@ fn run(test: &Test<'_>, case: &Case, repeat: Repeat) -> TestRuns {
     let attempt = || test.result(case.run(&case.pipeline));
     let mut all = TestRuns::once(attempt(), Duration::ZERO);
     while match repeat {
+        // A finding has been repeated many times while its rows were shrunk.
+        Repeat::Failures if matches!(all.result.outcome, Outcome::Violated { .. }) => false,
         Repeat::Failures => all.failures == all.runs && all.runs < TRIES && start.elapsed() < PATIENCE,
         Repeat::Times(times) => all.runs < times,
     } {

@@ -1,6 +1,8 @@
 //! Runs the tests of a workspace: the examples of its steps and scenarios, and its goldens.
 
+use crate::capture::Inputs;
 use crate::case::{Case, Expected};
+use crate::properties::{Intent, Settings};
 use crate::report::{Outcome, TestResult};
 use crate::runs::Repeat;
 use crate::{example, golden, synthetic};
@@ -21,6 +23,8 @@ use std::path::Path;
 pub struct Selection {
     /// The scenarios and steps whose tests run. `None` for all.
     selected: Option<Selected>,
+    /// `None` if the properties of the scenarios are not checked.
+    properties: Option<Settings>,
 }
 
 /// Slugs.
@@ -37,7 +41,7 @@ impl Selection {
     /// A name matches neither a step nor a scenario.
     pub fn select(workspace: &Workspace, names: &[String]) -> Result<Self, SelectError> {
         if names.is_empty() {
-            return Ok(Self { selected: None });
+            return Ok(Self::default());
         }
         let scenarios: Vec<&ScenarioFacts> = workspace.scenarios().map(|(_, scenario)| scenario).collect();
         let steps: Vec<String> = workspace.lookup().step_names();
@@ -56,7 +60,17 @@ impl Selection {
             }
             selected.steps.extend(matching_steps);
         }
-        Ok(Self { selected: Some(selected) })
+        Ok(Self { selected: Some(selected), properties: None })
+    }
+
+    pub(crate) fn of_scenario(slug: &str) -> Self {
+        Self { selected: Some(Selected { scenarios: BTreeSet::from([slug.to_owned()]), steps: BTreeSet::new() }), properties: None }
+    }
+
+    /// With settings, each selected scenario has one more test, which checks its properties.
+    #[must_use]
+    pub fn with_properties(self, properties: Option<Settings>) -> Self {
+        Self { properties, ..self }
     }
 
     #[must_use]
@@ -70,7 +84,7 @@ impl Selection {
     }
 }
 
-/// A golden, an example, or the test of `@synthetic`.
+/// A golden, an example, the test of `@synthetic`, or the properties of a scenario.
 #[derive(Debug, Clone)]
 pub struct Test<'a> {
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
@@ -88,6 +102,7 @@ impl Test<'_> {
                 Definition::Golden(..) => "golden",
                 Definition::Synthetic(..) => "synthetic",
                 Definition::ScenarioExample(..) | Definition::StepExample(..) => "example",
+                Definition::Properties(..) => "properties",
             },
             name: self.name.clone(),
             place: format!("{}:{}", self.path, self.line),
@@ -102,6 +117,7 @@ pub enum Definition<'a> {
     Synthetic(&'a Pipeline, &'a SyntheticNode),
     ScenarioExample(&'a Pipeline, Examples),
     StepExample(Box<StepDef>, Examples),
+    Properties(&'a Pipeline, Settings),
 }
 
 /// The tests of a checked workspace.
@@ -158,6 +174,12 @@ impl<'a> Suite<'a> {
                     line: golden.origin.line as usize,
                     definition: Definition::Golden(pipeline, golden),
                 }));
+                tests.extend(selection.properties.map(|settings| Test {
+                    name: slug.clone(),
+                    path: path.to_owned(),
+                    line: pipeline.origin.line as usize,
+                    definition: Definition::Properties(pipeline, settings),
+                }));
             }
         }
         tests
@@ -176,6 +198,11 @@ impl<'a> Suite<'a> {
             }
             Definition::ScenarioExample(pipeline, example) => example::scenario_case(pipeline, example),
             Definition::StepExample(step, example) => example::step_case(&test.path, step, example, &self.workspace.lookup(), self.engine),
+            Definition::Properties(pipeline, settings) => Ok(Case {
+                pipeline: (*pipeline).clone(),
+                inputs: Inputs::temporary().map_err(|error| error.to_string())?,
+                expected: Expected::Properties(Intent::of(self, pipeline), *settings),
+            }),
         }
     }
 

@@ -47,6 +47,7 @@ mod packaging;
 mod partitions;
 mod positions;
 mod privacy;
+mod properties;
 mod publish;
 mod registry;
 mod replay;

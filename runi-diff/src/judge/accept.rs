@@ -27,7 +27,9 @@ impl Judge<'_> {
         let mut valid = Vec::new();
         let owners = if accepts.is_empty() { Vec::new() } else { (self.owners)(path) };
         for (accept, place) in accepts {
-            if rules::find(&accept.rule).is_none() {
+            // These accept a finding of `runi test --properties`.
+            let is_property = runi_model::diagnostics::properties::ALL.iter().any(|code| code.id == accept.rule);
+            if rules::find(&accept.rule).is_none() && !is_property {
                 problems.push(accept_unknown_rule(place, &item.name, &accept.rule));
             } else if accept.until < self.today {
                 problems.push(accept_expired(place, &item.name, &accept.rule, &accept.until.to_string()));

@@ -29,6 +29,7 @@ pub mod history;
 pub mod interop;
 pub mod names;
 pub mod privacy;
+pub mod properties;
 pub mod run;
 pub mod security;
 pub mod sinks;
@@ -60,6 +61,7 @@ const GROUPS: &[&[&Code]] = &[
     security::ALL,
     cluster::ALL,
     synth::ALL,
+    properties::ALL,
     emit::ALL,
 ];
 

@@ -41,6 +41,11 @@ fn location(directory: &Path, name: &str, format: Format) -> Location {
 }
 
 impl Before {
+    /// `rows` have the columns of the sink.
+    pub(crate) fn new(sink: &SinkNode, rows: Table) -> Self {
+        Self { sink: sink.clone(), rows }
+    }
+
     /// # Errors
     /// The file cannot be read, or the table could not have its rows.
     pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, String> {

@@ -215,7 +215,7 @@ fn subjects(suite: &Suite<'_>, selection: &Selection, tests: &[Test<'_>], cases:
     let mut of_scenarios: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
         match &test.definition {
-            Definition::Golden(pipeline, _) | Definition::ScenarioExample(pipeline, _) => {
+            Definition::Golden(pipeline, _) | Definition::ScenarioExample(pipeline, _) | Definition::Properties(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
             // Its expectation follows from the contracts, so it would follow a real mistake in them.

@@ -23,7 +23,17 @@ impl TestResult {
                 }
             }
             Outcome::Broken { message } => parts.push(format!("It cannot run: {}", prose(message))),
-            Outcome::Passed | Outcome::Updated => {}
+            Outcome::Violated { findings, .. } => {
+                for finding in findings {
+                    let (place, message, help) = (code(&finding.place), prose(&finding.message), prose(&finding.help));
+                    parts.push(format!("**{}** {place}: {message}. Help: {help}; {}", finding.code, finding.about_example()));
+                    // No cell can end a block of code that is indented.
+                    parts.push(
+                        finding.example.lines().take(4 * SHOWN).map(|line| format!("    {line:.500}")).collect::<Vec<_>>().join("\n"),
+                    );
+                }
+            }
+            Outcome::Passed | Outcome::Updated | Outcome::Held { .. } => {}
         }
         parts.join("\n\n") + "\n"
     }

@@ -27,7 +27,7 @@ mod numbers;
 pub(crate) mod pattern;
 mod plan;
 mod problems;
-mod random;
+pub(crate) mod random;
 pub(crate) mod scale;
 pub(crate) mod text;
 mod violations;

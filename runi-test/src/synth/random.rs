@@ -8,11 +8,11 @@ fn mix(mut bits: u64) -> u64 {
 }
 
 /// A random number for one `part` of what `hash` stands for.
-pub(super) fn derive(hash: u64, part: u64) -> u64 {
+pub(crate) fn derive(hash: u64, part: u64) -> u64 {
     mix(hash.wrapping_add(part.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
 
-pub(super) fn of_text(hash: u64, text: &str) -> u64 {
+pub(crate) fn of_text(hash: u64, text: &str) -> u64 {
     text.bytes().fold(mix(hash), |hash, byte| derive(hash, byte.into()))
 }
 
@@ -22,7 +22,7 @@ pub(super) fn below(hash: u64, count: u64) -> u64 {
 }
 
 /// An index of a list with `len` items.
-pub(super) fn index(hash: u64, len: usize) -> usize {
+pub(crate) fn index(hash: u64, len: usize) -> usize {
     below(hash, len as u64) as usize
 }
 

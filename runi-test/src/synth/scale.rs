@@ -72,7 +72,7 @@ pub(super) fn float(position: i128, ty: &ArrowType) -> f64 {
     if position < 0 { -size } else { size }
 }
 
-pub(super) fn to_integers(array: &ArrayRef) -> Result<Vec<Option<i128>>, ArrowError> {
+pub(crate) fn to_integers(array: &ArrayRef) -> Result<Vec<Option<i128>>, ArrowError> {
     let ty = array.data_type();
     Ok(match ty {
         ArrowType::Decimal128(..) => array.as_primitive::<Decimal128Type>().iter().collect(),

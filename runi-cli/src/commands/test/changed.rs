@@ -8,6 +8,7 @@ use crate::workspace;
 use runi_diff::Request;
 use runi_model::name::MANIFEST;
 use runi_test::fingerprint::Fingerprint;
+use runi_test::properties::Settings;
 use runi_test::report::{Outcome, TestResult};
 use runi_test::runs::TestRuns;
 use runi_test::suite::{Selection, Suite, Test};
@@ -16,8 +17,15 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Keeps the tests that are new or different in the working copy, compared with the merge base of `revision` and `HEAD`.
-pub(super) fn retain(tests: &mut Vec<Test<'_>>, suite: &Suite<'_>, revision: &str, global: &Global) -> Result<(), CommandError> {
-    let of_tests = |old: &Suite<'_>| old.fingerprints(&old.tests(&Selection::default())).into_iter().flatten().collect();
+pub(super) fn retain(
+    tests: &mut Vec<Test<'_>>,
+    suite: &Suite<'_>,
+    revision: &str,
+    properties: Option<Settings>,
+    global: &Global,
+) -> Result<(), CommandError> {
+    let of_tests =
+        |old: &Suite<'_>| old.fingerprints(&old.tests(&Selection::default().with_properties(properties))).into_iter().flatten().collect();
     let known = known(suite.root, revision, global, of_tests)?;
     let mut now = suite.fingerprints(tests).into_iter();
     tests.retain(|_| now.next().flatten().is_none_or(|fingerprint| !known.contains(&fingerprint)));

@@ -66,6 +66,9 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
         let (kind, message) = match &test.result.outcome {
             _ if test.flaky => (FLAKY, format!("the test failed in {} of {} runs", test.failures, test.runs)),
             Outcome::Broken { message } => (BROKEN, message.clone()),
+            Outcome::Violated { findings, .. } => {
+                ("failed", findings.iter().map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; "))
+            }
             _ => ("failed", "the rows differ from the expected ones".to_owned()),
         };
         let problem = (!test.result.is_ok()).then(|| Problem { kind, message, text: test.to_text() });

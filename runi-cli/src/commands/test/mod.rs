@@ -5,6 +5,7 @@ mod changes;
 mod coverage;
 mod formats;
 mod mutants;
+mod properties;
 mod update;
 mod watch;
 
@@ -25,14 +26,14 @@ use runi_test::coverage::Coverage;
 use runi_test::partition::Partition;
 use runi_test::report::{Outcome, TestResult};
 use runi_test::runs::{Repeat, TestRuns};
-use runi_test::suite::{Selection, Suite, Test};
+use runi_test::suite::{Definition, Selection, Suite, Test};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test --changed-since origin/main --partition 1/2 --format junit"
+    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
 )]
 pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
@@ -68,6 +69,8 @@ pub(crate) struct TestArgs {
     pub coverage: coverage::CoverageArgs,
     #[command(flatten)]
     pub mutation: mutants::MutantArgs,
+    #[command(flatten)]
+    pub synthetic: properties::PropertyArgs,
 }
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -76,6 +79,9 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     if args.mutation.mutants {
         return mutants::exec(args, global, shell);
+    }
+    if args.synthetic.write_examples {
+        return properties::write_examples(args, global, shell);
     }
     let start = Instant::now();
     args.goldens.check()?;
@@ -94,7 +100,7 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names)?;
+    let selection = Selection::select(suite.workspace, &args.names)?.with_properties(args.synthetic.requested());
     let mut tests = suite.tests(&selection);
     if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {
         return Err(CommandError::usage("the selected scenarios and steps have no goldens and no examples")
@@ -103,7 +109,8 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     tests.retain(|test| args.partition.is_none_or(|partition| partition.has(&test.name)));
     if let Some(revision) = &args.changed_since {
         let all = tests.len();
-        changed::retain(&mut tests, suite, revision, global).map_err(|error| changed::report(error, args.format, suite, shell))?;
+        changed::retain(&mut tests, suite, revision, args.synthetic.requested(), global)
+            .map_err(|error| changed::report(error, args.format, suite, shell))?;
         shell.status(Tone::Note, "Selected", &format!("{} of {}; the others are unchanged", tests.len(), plural(all as u64, "test")));
     }
     let results = if args.goldens.update || args.goldens.review {
@@ -123,6 +130,8 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     if !args.coverage.coverage {
         return Ok(exit);
     }
+    // Synthetic rows reach much, but nobody has said what they should become.
+    let passed: Vec<&Test<'_>> = passed.into_iter().filter(|test| !matches!(test.definition, Definition::Properties(..))).collect();
     match coverage::report(&Coverage::measure(suite, &selection, &passed), suite, &args.coverage, args.format, shell)? {
         Exit::Ok => Ok(exit),
         too_little => Ok(too_little),

@@ -12,10 +12,10 @@ use std::io::IsTerminal;
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct UpdateArgs {
     /// Show how goldens would change, and overwrite them if you agree
-    #[arg(long)]
+    #[arg(long, group = "writes")]
     pub update: bool,
-    /// Overwrite them without asking
-    #[arg(long, requires = "update")]
+    /// Write goldens or examples without asking
+    #[arg(long, requires = "writes")]
     pub yes: bool,
     /// Accept or skip the change of each golden in turn
     #[arg(long, conflicts_with_all = ["update", "yes"])]
@@ -23,12 +23,12 @@ pub(crate) struct UpdateArgs {
 }
 
 /// Whether somebody sees a question and can answer it.
-fn can_ask() -> bool {
+pub(super) fn can_ask() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// The answer in lower case. `None` at the end of the input.
-fn ask(question: &str, shell: &Shell) -> Result<Option<String>, CommandError> {
+pub(super) fn ask(question: &str, shell: &Shell) -> Result<Option<String>, CommandError> {
     shell.error_text(&format!("\x1b[1m{question}\x1b[0m"));
     let mut answer = String::new();
     let read = std::io::stdin().read_line(&mut answer).map_err(CommandError::io("read", "stdin"))?;
@@ -98,7 +98,7 @@ impl UpdateArgs {
             return;
         }
         let names: String = names.iter().map(|name| format!(" '{}'", name.replace('\'', "'\\''"))).collect();
-        let why = if self.update { "nothing was written, because there is no terminal to ask in; " } else { "" };
+        let why = if self.update { "nothing was written, because Runi can only ask in a terminal; " } else { "" };
         let flags = if can_ask() { "--review" } else { "--update --yes" };
         let goldens = plural(pending as u64, "golden");
         shell.status(

@@ -95,7 +95,8 @@ impl Watch {
         let mut report = self.workspace.check(workspace::engine)?;
         let digests = self.workspace.feature_digests();
         // An error may hide a selected scenario. Then the error is shown.
-        let selection = Selection::select(&self.workspace, &args.names);
+        let selection =
+            Selection::select(&self.workspace, &args.names).map(|selection| selection.with_properties(args.synthetic.requested()));
         if selection.as_ref().is_ok_and(|selection| *selection != self.selection) {
             self.features.clear();
         }

@@ -144,7 +144,7 @@ fn a_column_that_only_selects_rows_has_no_influence() {
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
     // A reference in another contract, and the key of a join.
     let hits = index.contract_hits("Airport", &columns(&["faa"]));
-    assert_eq!(to_text(&hits), ["0 features/bronze.dsl:7 [flights] faa (rows)", "0 features/silver.dsl:58 [Joined] faa (rows)"]);
+    assert_eq!(to_text(&hits), ["0 features/bronze.dsl:7 [flights] faa (rows)", "0 features/silver.dsl:59 [Joined] faa (rows)"]);
     // The condition of a sink.
     let hits = index.contract_hits("Flight", &columns(&["dep_time"]));
     let route = hits.iter().find(|hit| hit.stage == "cancelled_flight").unwrap();
@@ -193,7 +193,7 @@ fn the_columns_of_a_reusable_step_are_followed() {
     let wanted = [
         "0 features/silver.dsl:23 [DelayClass]  (rows)",
         "0 features/silver.dsl:28 [flown_flight] delay_class -> FlownFlight.delay_class (identity)",
-        "1 features/silver.dsl:80 [departure] delay_class -> Departure.delay_class (identity)",
+        "1 features/silver.dsl:82 [departure] delay_class -> Departure.delay_class (identity)",
     ];
     assert_eq!(hits, wanted);
     assert_eq!(to_text(&index.step_hits("DelayClass@2", &[])), Vec::<String>::new());
@@ -216,8 +216,8 @@ fn the_consumers_of_sinks_and_steps_are_found() {
     assert_eq!(
         to_text(&index.stage_hits("Join weather and planes", "GroundSpeed")),
         [
-            "0 features/silver.dsl:66 [GroundSpeed]  (rows)",
-            "0 features/silver.dsl:80 [departure] ground_speed -> Departure.ground_speed (identity)",
+            "0 features/silver.dsl:67 [GroundSpeed]  (rows)",
+            "0 features/silver.dsl:82 [departure] ground_speed -> Departure.ground_speed (identity)",
         ]
     );
 }
@@ -229,7 +229,7 @@ fn only_sinks_write_a_contract() {
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
     assert_eq!(
         to_text(&index.writer_hits("Departure", &columns(&["dep_delay"]))),
-        ["0 features/silver.dsl:80 [departure] dep_delay -> Departure.dep_delay (identity)"]
+        ["0 features/silver.dsl:82 [departure] dep_delay -> Departure.dep_delay (identity)"]
     );
     assert_eq!(index.writer_hits("FlightRaw", &[]), Vec::<Hit>::new());
 }

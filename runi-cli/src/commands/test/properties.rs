@@ -1,0 +1,107 @@
+//! `runi test --properties` and `--write-examples`, which run scenarios on synthetic rows.
+
+use super::update::{ask, can_ask};
+use super::{TestArgs, with_suite};
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::files;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_test::coverage::{Coverage, Item};
+use runi_test::properties::{Proposals, Settings};
+use runi_test::runs::Repeat;
+use runi_test::suite::{Selection, Suite, Test};
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct PropertyArgs {
+    /// Also run each scenario on synthetic rows, and check what must hold for all valid rows
+    #[arg(long, group = "synthetic", conflicts_with_all = ["mutants", "update", "review"])]
+    pub properties: bool,
+    /// Propose `Examples:` tables for what no test covers, and add them to the features if you agree
+    #[arg(long, groups = ["synthetic", "writes"])]
+    #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "watch", "coverage", "mutants"])]
+    pub write_examples: bool,
+    /// Another seed gives other synthetic rows
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "synthetic")]
+    pub seed: u64,
+    /// Synthetic rows for each source
+    #[arg(long, value_name = "N", default_value_t = 100, requires = "synthetic", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub rows: u64,
+}
+
+impl PropertyArgs {
+    fn settings(self) -> Settings {
+        Settings { rows: self.rows, seed: self.seed }
+    }
+
+    /// `None` without `--properties`.
+    pub(super) fn requested(self) -> Option<Settings> {
+        self.properties.then(|| self.settings())
+    }
+}
+
+pub(super) fn write_examples(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    Ok(with_suite(None, args.format, global, shell, |suite| write(suite, args, shell))?.unwrap_or_else(|exit| exit))
+}
+
+fn describe(item: &Item) -> String {
+    let subject = item.subject.split_whitespace().collect::<Vec<_>>().join(" ");
+    let outcome = if item.outcome.is_empty() { String::new() } else { format!(": {}", item.outcome) };
+    format!("{} `{subject}`{outcome} ({}:{})", item.kind.as_str(), item.path, item.line)
+}
+
+fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let selection = Selection::select(suite.workspace, &args.names)?;
+    let tests = suite.tests(&selection);
+    let results = suite.run_all(&tests, Repeat::Times(1));
+    let passed: Vec<&Test<'_>> = tests.iter().zip(&results).filter(|(_, runs)| runs.result.is_ok()).map(|(test, _)| test).collect();
+    if passed.len() < tests.len() {
+        // The outputs of a scenario that is known to be wrong must not become expectations.
+        let failed = plural((tests.len() - passed.len()) as u64, "test");
+        return Err(
+            CommandError::problems(format!("no examples were proposed, because {failed} did not pass")).hint("`runi test` shows why")
+        );
+    }
+    let proposals = Proposals::find(suite, &selection, &Coverage::measure(suite, &selection, &passed), args.synthetic.settings());
+    for example in &proposals.examples {
+        let covers: String = example.covers.iter().map(|item| format!("# covers {}\n", describe(item))).collect();
+        shell.print(&format!("# {} ({})\n{covers}{}\n", example.scenario, example.path, example.text));
+    }
+    proposals.skipped.iter().for_each(|(scenario, reason)| shell.status(Tone::Warn, "Skipped", &format!("{scenario}: {reason}")));
+    proposals.unreached.iter().for_each(|item| shell.status(Tone::Note, "Unreached", &describe(item)));
+    let count = plural(proposals.examples.len() as u64, "example");
+    if proposals.examples.is_empty() {
+        let why = if proposals.unreached.is_empty() { "the tests cover everything" } else { "no synthetic row covers anything new" };
+        shell.status(Tone::Good, "Unchanged", why);
+        return Ok(Exit::Ok);
+    }
+    if !args.goldens.yes && !can_ask() {
+        shell.status(
+            Tone::Note,
+            "Pending",
+            &format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"),
+        );
+        return Ok(Exit::Differences);
+    }
+    if !args.goldens.yes && !matches!(ask(&format!("Add {count}? [y/N]"), shell)?.as_deref(), Some("y" | "yes")) {
+        return Ok(Exit::Differences);
+    }
+    let mut changes = Vec::new();
+    let texts = proposals.files(suite).map_err(|path| {
+        CommandError::problems(format!("nothing was written, because Runi could not read `{path}` with these examples"))
+            .hint("move some scenarios to another file, or paste the examples yourself")
+    })?;
+    for (path, (old, new)) in texts {
+        let file = runi_state::path_without_links(suite.root, path).map_err(CommandError::io("write", path))?;
+        if files::read(&file)? != old {
+            return Err(
+                CommandError::environment(format!("`{path}` was changed meanwhile, so nothing was written")).hint("run the command again")
+            );
+        }
+        changes.push((file, new));
+    }
+    changes.iter().try_for_each(|(file, new)| files::write(file, new))?;
+    shell.status(Tone::Good, "Added", &format!("{count}; they expect what the scenarios write today, so check that this is right"));
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,389 @@
+//! The properties. Each one runs the scenario on some tables, and returns what is wrong.
+
+use super::intent::{Intent, chooses_a_row, compares_only_counts, is_expected, is_promise, is_promised_check, without_fail};
+use super::output::{Output, add_input, inputs};
+use super::source::{Source, values};
+use super::sql::{reads_clock, with_clock};
+use crate::capture::{CaptureError, Captured, capture};
+use crate::golden::Before;
+use crate::synth::random::{index, of_text};
+use crate::table::Table;
+use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
+use runi_engine::error::{Blame, EngineError};
+use runi_engine::sql::eval_assertion;
+use runi_model::contract::OnFail;
+use runi_model::diagnostic::Code;
+use runi_model::diagnostics::properties as codes;
+use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::record::{RuleCount, RunRecord, StageKind, StageRecord};
+use runi_model::sql::{ColumnRef, Influence};
+use runi_model::text::plural;
+
+/// The rows in a batch when the batch size is varied.
+const SMALL_BATCH: usize = 7;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Property {
+    /// The run succeeds, and keeps its promises and contracts.
+    Rules,
+    Asserts,
+    Reversed,
+    SmallBatches,
+    Repeated,
+    /// A second run on the tables that the first one has left.
+    Tables,
+    /// A source, and one of its sensitive fields.
+    Sensitive(usize, usize),
+}
+
+/// A property that does not hold.
+#[derive(Debug, Clone)]
+pub(super) struct Breach {
+    pub(super) code: &'static Code,
+    /// The step or the sink.
+    pub(super) on: String,
+    /// Tells breaches with the same code and place apart.
+    pub(super) rule: String,
+    pub(super) message: String,
+    pub(super) origin: Origin,
+    /// The rows that the sink `on` should have got. `None` if no row should have been quarantined.
+    pub(super) expected: Option<Table>,
+}
+
+impl Breach {
+    fn new(code: &'static Code, on: &str, rule: &str, origin: &Origin, message: String) -> Self {
+        Self { code, on: on.to_owned(), rule: rule.to_owned(), message, origin: origin.clone(), expected: None }
+    }
+
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.code.id == other.code.id && self.on == other.on && self.rule == other.rule
+    }
+
+    /// A breach if a sink has got other rows than `expected`.
+    fn unless_equal(code: &'static Code, sink: &SinkNode, actual: &Output, expected: &Output, when: &str) -> Option<Self> {
+        if actual.equals(expected) {
+            return None;
+        }
+        let differing = expected.only(|name| !expected.agrees_in(actual, name)).table;
+        let expected = Some(if differing.columns.is_empty() { expected.table.clone() } else { differing });
+        Some(Self { expected, ..Self::new(code, &sink.name, "", &sink.origin, format!("`{}` has other rows {when}", sink.name)) })
+    }
+}
+
+pub(super) type Checked = Result<Vec<Breach>, CaptureError>;
+
+pub(super) struct Checker<'a> {
+    /// As it is written.
+    original: &'a Pipeline,
+    /// As it runs here.
+    pipeline: Pipeline,
+    /// The value of `now()` in `pipeline`.
+    now: DateTime<Utc>,
+    intent: &'a Intent,
+    sources: &'a [Source],
+    /// The tables from which sensitive fields get their other values.
+    others: &'a [Table],
+}
+
+impl<'a> Checker<'a> {
+    pub(super) fn new(original: &'a Pipeline, intent: &'a Intent, sources: &'a [Source], others: &'a [Table]) -> Self {
+        let now = Utc::now().date_naive().and_time(NaiveTime::MIN).and_utc();
+        Self { original, pipeline: with_clock(&without_fail(original), now), now, intent, sources, others }
+    }
+
+    pub(super) fn sinks(&self) -> impl Iterator<Item = &SinkNode> {
+        self.original.sinks.iter().filter(|sink| sink.route != Route::Invalid)
+    }
+
+    /// The properties that apply to the scenario.
+    pub(super) fn properties(&self) -> Vec<Property> {
+        let mut all = vec![Property::Rules, Property::Repeated];
+        all.extend((!self.original.asserts.is_empty()).then_some(Property::Asserts));
+        all.extend([Property::Reversed, Property::SmallBatches]);
+        all.extend(self.tables().next().map(|_| Property::Tables));
+        for (number, source) in self.sources.iter().enumerate() {
+            let fields = source.contract.sensitive_fields().into_iter().filter(|name| !self.intent.released.contains(name));
+            all.extend(fields.filter_map(|name| Some(Property::Sensitive(number, source.position(&name)?))));
+        }
+        all
+    }
+
+    pub(super) fn run(&self, tables: &[Table]) -> Result<Captured, CaptureError> {
+        capture(&self.pipeline, &inputs(self.sources, tables, usize::MAX)?)
+    }
+
+    /// The counts of a run that only reads the sources.
+    pub(super) fn read(&self, tables: &[Table]) -> Result<RunRecord, CaptureError> {
+        let sources = self.pipeline.nodes.iter().filter(|node| matches!(node.kind, NodeKind::Source(_)));
+        let nodes = sources.zip(0..).map(|(node, id)| Node { id: NodeId(id), ..node.clone() }).collect();
+        let pipeline = Pipeline { nodes, sinks: Vec::new(), checks: Vec::new(), lineage: Vec::new(), ..self.pipeline.clone() };
+        Ok(capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?)?.record)
+    }
+
+    /// The breach for a run that has failed because of its rows.
+    pub(super) fn failure(&self, error: CaptureError) -> Checked {
+        let CaptureError::Run { source } = &error else { return Err(error) };
+        let (code, stage) = match source {
+            _ if source.blame() != Blame::Data => return Err(error),
+            EngineError::Query { stage, .. } | EngineError::RuleFailed { stage, .. } => (&codes::FAILS, stage.as_str()),
+            EngineError::RowsLost { stage, .. } => (&codes::UNACCOUNTED, stage.as_str()),
+            _ => (&codes::FAILS, ""),
+        };
+        let origin = self.original.nodes.iter().find(|node| node.name == stage).map_or(&self.original.origin, |node| &node.origin);
+        Ok(vec![Breach::new(code, stage.strip_prefix("sink:").unwrap_or(stage), "", origin, format!("the run fails: {source}"))])
+    }
+
+    /// `first` is the result of [`Self::run`] for these tables.
+    pub(super) fn check(&self, property: Property, tables: &[Table], first: &Captured) -> Checked {
+        let reordered = |change: fn(&mut Table), batch: usize| {
+            let mut tables = tables.to_vec();
+            tables.iter_mut().for_each(change);
+            capture(&self.pipeline, &inputs(self.sources, &tables, batch)?)
+        };
+        match property {
+            Property::Rules => Ok(first.record.stages.iter().flat_map(|stage| self.broken_rules(stage, first)).collect()),
+            Property::Asserts => self.asserts(tables, first),
+            Property::Reversed => {
+                let other = reordered(|table| table.rows.reverse(), usize::MAX)?;
+                Ok(self.order(first, &other, "if the input is reversed"))
+            }
+            Property::SmallBatches => {
+                let halves = |table: &mut Table| {
+                    let half = table.rows.len() / 2;
+                    table.rows.rotate_left(half);
+                };
+                Ok(self.order(first, &reordered(halves, SMALL_BATCH)?, "if the input comes in another order and in smaller batches"))
+            }
+            Property::Repeated => {
+                let second = self.run(tables)?;
+                let compare = |sink| {
+                    Breach::unless_equal(
+                        &codes::SECOND_RUN_DIFFERS,
+                        sink,
+                        &Output::of(&second, sink),
+                        &Output::of(first, sink),
+                        "in each run",
+                    )
+                };
+                Ok(self.sinks().filter_map(compare).collect())
+            }
+            Property::Tables => self.second_run(tables),
+            Property::Sensitive(source, field) => self.sensitive(source, field, tables, first),
+        }
+    }
+
+    /// The step that a stage belongs to, and the rest of the stage's name.
+    fn step_of<'s>(&self, stage: &'s StageRecord) -> Option<(&Node, &'s str)> {
+        let mut nodes = self.original.nodes.iter().filter_map(|node| Some((node, stage.name.strip_prefix(&node.name)?)));
+        nodes.find(|(_, rest)| ["", ":then", ":checks", ":contract"].contains(rest))
+    }
+
+    fn sink_of(&self, stage: &StageRecord) -> Option<&SinkNode> {
+        self.sinks().find(|sink| stage.kind == StageKind::Sink && stage.name.strip_prefix("sink:") == Some(&sink.name))
+    }
+
+    fn broken_rules(&self, stage: &StageRecord, captured: &Captured) -> Vec<Breach> {
+        let broken = stage.rules.iter().enumerate().filter(|(_, count)| count.rows > 0 && count.on_fail != OnFail::Warn);
+        let mut breaches: Vec<Breach> = broken.filter_map(|(index, count)| self.broken_rule(stage, index, count)).collect();
+        let quarantined = if breaches.is_empty() { Vec::new() } else { captured.quarantined() };
+        for breach in breaches.iter_mut().filter(|breach| breach.code.id != codes::BROKEN_PROMISE.id) {
+            let mut reasons = quarantined.iter().filter(|row| row.stage == stage.name).flat_map(|row| row.rules.iter().zip(&row.errors));
+            if let Some((_, error)) = reasons.find(|(rule, _)| **rule == breach.rule) {
+                breach.message = format!("{}: {error}", breach.message);
+            }
+        }
+        breaches
+    }
+
+    fn broken_rule(&self, stage: &StageRecord, index: usize, RuleCount { rule, title, .. }: &RuleCount) -> Option<Breach> {
+        let of_contract = |on: &str, origin: &Origin, name: &str| {
+            Breach::new(&codes::BROKEN_CONTRACT, on, rule, origin, format!("`{on}` gets a row that breaks `{rule}` of `{name}`"))
+        };
+        if let Some(sink) = self.sink_of(stage) {
+            let contract = sink.contract.as_ref().map(|binding| &binding.contract);
+            let name = contract.map_or("the sink", |contract| &contract.name);
+            return contract.is_none_or(|contract| !is_expected(contract, rule)).then(|| of_contract(&sink.name, &sink.origin, name));
+        }
+        let (node, part) = self.step_of(stage).filter(|_| stage.kind != StageKind::Source)?;
+        let name = &node.name;
+        if part != ":checks" && self.intent.lenient.contains(name) {
+            return None;
+        }
+        let promise = |origin| Breach::new(&codes::BROKEN_PROMISE, name, rule, origin, format!("after `{name}`, \"{title}\" is false"));
+        match (part, &node.kind) {
+            // A step that does nothing has its contract to check the data.
+            (":contract", NodeKind::Rows(rows)) if rows.actions.is_empty() => None,
+            (":contract", _) => {
+                let contract = &node.contract.as_ref()?.contract;
+                (!is_expected(contract, rule)).then(|| of_contract(name, &node.origin, &contract.name))
+            }
+            _ if rule == "eval" => Some(Breach::new(&codes::FAILS, name, rule, &node.origin, format!("`{name}` cannot compute a row"))),
+            (":checks", _) => {
+                let check = self.original.checks.iter().filter(|check| check.input == node.id).nth(index)?;
+                is_promised_check(self.original, node, &check.condition).then(|| promise(&check.origin))
+            }
+            (_, NodeKind::Rows(rows)) => is_promise(self.original, node, rows.then.get(index)?).then(|| promise(&node.origin)),
+            (_, NodeKind::Query(query)) => is_promise(self.original, node, query.then.get(index)?).then(|| promise(&node.origin)),
+            (_, NodeKind::Source(_)) => None,
+        }
+    }
+
+    /// Rows that a check of the data quarantines would make most assertions false, so these checks are switched off.
+    fn asserts(&self, tables: &[Table], first: &Captured) -> Checked {
+        let mut pipeline = self.pipeline.clone();
+        for node in &mut pipeline.nodes {
+            match &mut node.kind {
+                NodeKind::Rows(rows) => rows.then.clear(),
+                NodeKind::Query(query) => query.then.clear(),
+                NodeKind::Source(_) => {}
+            }
+        }
+        let again;
+        let stages = if first.record.stages.iter().all(|stage| stage.quarantined == 0) {
+            &first.record.stages
+        } else {
+            let Ok(captured) = capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?) else { return Ok(Vec::new()) };
+            again = captured.record;
+            &again.stages
+        };
+        if stages.iter().any(|stage| stage.quarantined > 0 && matches!(stage.kind, StageKind::Rows | StageKind::Contract)) {
+            return Ok(Vec::new());
+        }
+        let count = |function: &str, name: &str| {
+            let stage = stages.iter().find(|stage| stage.name == name)?;
+            Some(match function {
+                "read" => stage.rows_in,
+                "invalid" => stage.quarantined,
+                _ => stage.passed,
+            })
+        };
+        let mut breaches = Vec::new();
+        for assert in self.original.asserts.iter().filter(|assert| compares_only_counts(&assert.condition)) {
+            let (sql, title) = (&assert.condition.sql, &assert.condition.title);
+            // An assertion that is false without rows asks for data.
+            if eval_assertion(sql, &|_, _| Some(0)).ok() == Some(Some(true)) && eval_assertion(sql, &count).ok() == Some(Some(false)) {
+                let named = stages.iter().filter(|stage| sql.contains(&format!("({})", stage.name)));
+                let counts: String = named.map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row"))).collect();
+                breaches.push(Breach::new(
+                    &codes::UNACCOUNTED,
+                    "",
+                    title,
+                    &assert.origin,
+                    format!("the assertion \"{title}\" is false{counts}"),
+                ));
+            }
+        }
+        Ok(breaches)
+    }
+
+    /// Keys with `keep_first` or `keep_last` follow the order of the rows on purpose.
+    fn order(&self, first: &Captured, other: &Captured, when: &str) -> Vec<Breach> {
+        let has_chosen = |stage: &&StageRecord| {
+            let binding = self.sink_of(stage).map_or_else(|| self.step_of(stage)?.0.contract.as_ref(), |sink| sink.contract.as_ref());
+            binding.is_some_and(|binding| stage.rules.iter().any(|count| count.rows > 0 && chooses_a_row(&binding.contract, &count.rule)))
+        };
+        let choices: Vec<&StageRecord> = first.record.stages.iter().filter(has_chosen).collect();
+        let sinks =
+            self.sinks().filter(|sink| choices.iter().all(|stage| self.sink_of(stage).is_some_and(|other| other.name != sink.name)));
+        sinks
+            .filter_map(|sink| {
+                Breach::unless_equal(&codes::DEPENDS_ON_ORDER, sink, &Output::of(first, sink), &Output::of(other, sink), when)
+            })
+            .collect()
+    }
+
+    /// The sources that read what a sink held before the run.
+    fn readers<'s>(&'s self, sink: &'s SinkNode) -> impl Iterator<Item = &'s Node> {
+        let reads =
+            |node: &&Node| matches!(&node.kind, NodeKind::Source(source) if source.previous && source.location.path == sink.location.path);
+        self.original.nodes.iter().filter(reads)
+    }
+
+    /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same input. `append` promises to add its rows,
+    /// and with `since=`, a scenario relies on not reading its input again.
+    fn tables(&self) -> impl Iterator<Item = &SinkNode> {
+        let reads_once = self.original.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.reads_only_new()));
+        let has_memory = self.sinks().any(|sink| self.readers(sink).next().is_some());
+        self.sinks().filter(move |sink| {
+            !(reads_once && has_memory) && (self.readers(sink).next().is_some() || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
+        })
+    }
+
+    fn second_run(&self, tables: &[Table]) -> Checked {
+        let all_rows = |captured: &Captured, sink: &SinkNode| {
+            captured.sinks.get(&sink.name).and_then(|(schema, batches)| Table::from_batches(schema, batches).ok()).unwrap_or_default()
+        };
+        let mut firsts = Vec::new();
+        for sink in self.tables() {
+            let mut inputs = inputs(self.sources, tables, usize::MAX)?;
+            let empty = Table { columns: sink.columns.iter().map(|column| column.name.clone()).collect(), ..Table::default() };
+            inputs.before = Some(Before::new(sink, empty));
+            firsts.push((sink, capture(&self.pipeline, &inputs)?));
+        }
+        let mut breaches = Vec::new();
+        for (sink, first) in &firsts {
+            let mut inputs = inputs(self.sources, tables, usize::MAX)?;
+            for (other, captured) in firsts.iter().filter(|(other, _)| other.name != sink.name) {
+                self.readers(other).try_for_each(|node| add_input(&mut inputs, &node.name, &all_rows(captured, other), usize::MAX))?;
+            }
+            inputs.before = Some(Before::new(sink, all_rows(first, sink)));
+            let (second, when) = (Output::of(&capture(&self.pipeline, &inputs)?, sink), "after a second run on the same input");
+            let first = Output::of(first, sink);
+            let mut breach = Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &second, &first, when);
+            // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
+            if breach.is_none() && reads_clock(self.original) {
+                let later = with_clock(&without_fail(self.original), self.now + TimeDelta::seconds(1));
+                if Output::of(&capture(&later, &inputs)?, sink).table.rows.len() > first.table.rows.len() {
+                    let message = format!("`{}` has more rows {when}, because `now()` has changed", sink.name);
+                    breach = Some(Breach::new(&codes::SECOND_RUN_DIFFERS, &sink.name, "", &sink.origin, message));
+                }
+            }
+            breaches.extend(breach);
+        }
+        Ok(breaches)
+    }
+
+    /// A sink that has a field unmasked may also show it in other ways. Masked columns are left out, because the compiler judges them.
+    fn sensitive(&self, number: usize, at: usize, tables: &[Table], first: &Captured) -> Checked {
+        let source = &self.sources[number];
+        let field = &source.contract.fields[at];
+        let is_target =
+            |other: &Source| other.contract.references.iter().any(|to| to.contract == source.contract.name && to.target == field.name);
+        let is_only_classified = field.sensitivity.pii.is_none() && field.sensitivity.access.is_empty() && field.sensitivity.mask.is_none();
+        let mut hiding: Vec<(&SinkNode, Vec<&String>)> = Vec::new();
+        for sink in self.sinks() {
+            let lineage = self.original.lineage.iter().filter(|lineage| lineage.sink == sink.name).flat_map(|lineage| &lineage.columns);
+            let reads = |from: &[(ColumnRef, Influence)]| {
+                from.iter().any(|(from, influence)| from.view == source.name && from.column == field.name && *influence != Influence::Count)
+            };
+            let (masked, open): (Vec<_>, Vec<_>) = lineage.filter(|column| reads(&column.from)).partition(|column| column.mask.is_some());
+            let contract = sink.contract.as_ref().map(|binding| &binding.contract);
+            let labeled = contract.map(|contract| contract.sensitive_fields()).unwrap_or_default();
+            let is_classified = contract.is_some_and(|contract| contract.fields.iter().any(|field| contract.secret_level(field).is_some()));
+            if !(is_only_classified && is_classified || open.iter().any(|column| labeled.contains(&column.column))) {
+                hiding.push((sink, masked.into_iter().map(|column| &column.column).collect()));
+            }
+        }
+        if hiding.is_empty() || source.refers(field) || self.sources.iter().any(is_target) {
+            return Ok(Vec::new());
+        }
+        // Whether a cell is null, or has only spaces and punctuation, is public.
+        let is_secret = |text: &String| text.contains(char::is_alphanumeric);
+        let others: Vec<String> = values(&self.others[number], at).into_iter().filter(is_secret).collect();
+        let mut changed = tables.to_vec();
+        source.edit(&mut changed[number], at, |_, row| {
+            let hash = of_text(0, row[at].as_ref().filter(|text| is_secret(text))?);
+            others.get(index(hash, others.len())).cloned().map(Some)
+        });
+        let Ok(other) = self.run(&changed) else { return Ok(Vec::new()) };
+        let when = format!("if only the values of `{}` in `{}` change", field.name, source.name);
+        let compare = |(sink, masked): (&SinkNode, Vec<&String>)| {
+            let [actual, expected] = [first, &other].map(|captured| Output::of(captured, sink).only(|name| !masked.contains(&name)));
+            Some(Breach {
+                rule: field.name.clone(),
+                ..Breach::unless_equal(&codes::DEPENDS_ON_SENSITIVE, sink, &actual, &expected, &when)?
+            })
+        };
+        Ok(hiding.into_iter().filter_map(compare).collect())
+    }
+}

@@ -1,0 +1,165 @@
+//! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine rows on purpose.
+
+use super::sql::{Part, mentions, parts};
+use crate::suite::Suite;
+use runi_lang::check::Lookup;
+use runi_model::contract::{Accept, Contract, Duplicates, OnFail};
+use runi_model::ir::{Condition, ContractBinding, Node, NodeKind, Pipeline, RowAction, RowsNode};
+use runi_model::name::slug;
+use runi_model::scalar::Date;
+use runi_model::sql::{Bindings, ColumnRef, Influence};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What the author has written, and the pipeline does not contain.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct Intent {
+    /// The steps with `@on_fail(quarantine)` or `@on_fail(warn)`.
+    pub(super) lenient: BTreeSet<String>,
+    /// The fields of `@release`, without their contracts.
+    pub(super) released: BTreeSet<String>,
+    /// The `@accept` tags that have not expired.
+    pub(super) accepted: Vec<Accept>,
+}
+
+impl Intent {
+    pub(crate) fn of(suite: &Suite<'_>, pipeline: &Pipeline) -> Self {
+        let mut intent = Self::default();
+        let Some(feature) = suite.workspace.feature(&pipeline.origin.path) else { return intent };
+        let Some(scenario) = feature.scenarios.iter().find(|scenario| slug(&scenario.name.value) == pipeline.slug) else { return intent };
+        let lookup = suite.workspace.lookup();
+        for step in &scenario.steps {
+            let definitions = if step.body.is_empty() { lookup.steps(&step.name.value) } else { Vec::new() };
+            let policy = |node: &Node| match &node.kind {
+                NodeKind::Rows(rows) => Some(rows.on_fail),
+                NodeKind::Query(query) => Some(query.on_fail),
+                NodeKind::Source(_) => None,
+            };
+            let is_written = step.on_fail.is_some()
+                || definitions.iter().any(|entry| lookup.step_body(&entry.key).is_some_and(|definition| definition.on_fail.is_some()));
+            if is_written && pipeline.nodes.iter().find(|node| node.name == step.view()).and_then(policy) != Some(OnFail::Fail) {
+                intent.lenient.insert(step.view().to_owned());
+            }
+        }
+        let releases =
+            scenario.steps.iter().flat_map(|step| &step.releases).chain(scenario.sources.iter().flat_map(|source| &source.releases));
+        intent.released = releases.filter_map(|release| release.value.field.rsplit('.').next().map(str::to_owned)).collect();
+        let today = Date::from_unix(chrono::Utc::now().timestamp());
+        intent.accepted = scenario.accepted.iter().map(|accept| accept.value.clone()).filter(|accept| accept.until >= today).collect();
+        intent
+    }
+}
+
+/// Whether a step sets a column that `sql` reads, or filters by one.
+fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> bool {
+    let mut read = columns.schema.names().filter(|column| mentions(sql, bindings, column));
+    read.any(|column| {
+        rows.actions.iter().any(|action| match action {
+            RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == column),
+            RowAction::KeepWhere(filter) | RowAction::DropWhere(filter) => mentions(filter, &rows.bindings, column),
+            RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => false,
+        })
+    })
+}
+
+/// Whether a condition is `column is not null` for a copy of an optional field. This is how a scenario quarantines the rows without a value.
+fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
+    let parts = parts(&condition.sql, &Bindings::new());
+    let [Part::Name(column), Part::Name(is), Part::Name(not), Part::Name(null)] = parts.as_slice() else { return false };
+    let is_optional = |from: &ColumnRef| {
+        pipeline.nodes.iter().any(|node| node.name == from.view && node.schema.get(&from.column).is_some_and(|field| field.nullable))
+    };
+    let mut traced = pipeline.lineage.iter().flat_map(|sink| &sink.columns).filter(|traced| traced.column == *column);
+    format!("{is} {not} {null}").eq_ignore_ascii_case("is not null")
+        && traced.any(|traced| matches!(traced.from.as_slice(), [(from, Influence::Identity)] if is_optional(from)))
+}
+
+/// Whether a `@then` is about the work of its own step.
+pub(super) fn is_promise(pipeline: &Pipeline, node: &Node, then: &Condition) -> bool {
+    match &node.kind {
+        NodeKind::Rows(rows) => decides(rows, &then.sql, &rows.bindings, node),
+        NodeKind::Query(_) => !asks_for_a_value(pipeline, then),
+        NodeKind::Source(_) => false,
+    }
+}
+
+/// Whether the check of a `Then` line is about the work of `node`, or of a step before it.
+pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condition) -> bool {
+    let mut at = Some(node);
+    while let Some(Node { kind: NodeKind::Rows(rows), .. }) = at {
+        if decides(rows, &check.sql, &pipeline.variables, node) {
+            return true;
+        }
+        at = pipeline.nodes.get(rows.input.index());
+    }
+    matches!(at, Some(Node { kind: NodeKind::Query(_), .. })) && !asks_for_a_value(pipeline, check)
+}
+
+/// An `@assert` with a number, such as `rows(Sold) > 100`, is about real data.
+pub(super) fn compares_only_counts(assert: &Condition) -> bool {
+    !parts(&assert.sql, &Bindings::new()).iter().any(|part| matches!(part, Part::Number(number) if number != "0"))
+}
+
+/// Each rule by its name in the quarantine, with the policy that is written in the rule itself.
+fn policies(contract: &mut Contract) -> Vec<(String, &mut Option<OnFail>)> {
+    let mut found = Vec::new();
+    let mut keys: Vec<_> = contract.keys.iter_mut().collect();
+    for field in &mut contract.fields {
+        let rules = &mut field.rules;
+        let policies = [
+            ("required", rules.required.as_mut()),
+            ("range", rules.range.as_mut().map(|range| &mut range.on_fail)),
+            ("length", rules.length.as_mut().map(|length| &mut length.on_fail)),
+            ("matches", rules.matches.as_mut().map(|(_, policy)| policy)),
+            ("format", rules.format.as_mut().map(|(_, policy)| policy)),
+            ("enum", Some(&mut rules.enumeration)),
+            ("type", Some(&mut rules.conversion)),
+        ];
+        found.extend(policies.into_iter().filter_map(|(kind, policy)| Some((format!("{kind}:{}", field.name), policy?))));
+        keys.extend(&mut rules.unique);
+    }
+    found.extend(keys.into_iter().map(|key| (key_name(key.primary, &key.columns), &mut key.on_fail)));
+    found.extend(contract.rules.iter_mut().map(|rule| (format!("rule:{}", rule.title), &mut rule.on_fail)));
+    found.extend(contract.references.iter_mut().map(|reference| (format!("references:{}", reference.column), &mut reference.on_fail)));
+    found
+}
+
+fn key_name(is_primary: bool, columns: &[String]) -> String {
+    format!("{}:{}", if is_primary { "key" } else { "unique" }, columns.join(","))
+}
+
+/// Whether the rule is a key that keeps the first or the last of several rows.
+pub(super) fn chooses_a_row(contract: &Contract, rule: &str) -> bool {
+    let mut keys = contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref()));
+    keys.any(|key| key.duplicates != Duplicates::RejectAll && key_name(key.primary, &key.columns) == rule)
+}
+
+/// Whether the contract says that rows may break this rule.
+pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
+    chooses_a_row(contract, rule)
+        || policies(&mut contract.clone()).into_iter().any(|(name, policy)| name == rule && *policy == Some(OnFail::Quarantine))
+}
+
+/// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the others.
+pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
+    let relax = |policy: &mut OnFail| *policy = OnFail::Quarantine.min(*policy);
+    let relax_contract = |binding: &mut Option<Arc<ContractBinding>>| {
+        if let Some(binding) = binding {
+            let contract = &mut Arc::make_mut(binding).contract;
+            relax(&mut contract.on_fail);
+            policies(contract).into_iter().filter_map(|(_, policy)| policy.as_mut()).for_each(relax);
+        }
+    };
+    let mut pipeline = pipeline.clone();
+    for node in &mut pipeline.nodes {
+        relax_contract(&mut node.contract);
+        match &mut node.kind {
+            NodeKind::Source(source) => relax_contract(&mut source.contract),
+            NodeKind::Rows(rows) => relax(&mut rows.on_fail),
+            NodeKind::Query(query) => relax(&mut query.on_fail),
+        }
+    }
+    pipeline.sinks.iter_mut().for_each(|sink| relax_contract(&mut sink.contract));
+    pipeline
+}

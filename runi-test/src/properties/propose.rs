@@ -1,0 +1,236 @@
+//! Proposes examples that cover what no test covers. They expect what the scenario writes today.
+
+use super::Settings;
+use super::example::Example;
+use super::output::{Output, inputs, printable};
+use super::samples::{Sample, samples};
+use super::shrink::{filled, shrink};
+use super::source::{Source, remove_orphans};
+use super::sql::{names, with_clock};
+use crate::capture::{Captured, INVALID, capture};
+use crate::coverage::{Coverage, Item};
+use crate::suite::{Definition, Selection, Suite, Test};
+use crate::table::Table;
+use chrono::{TimeDelta, Utc};
+use runi_lang::lower;
+use runi_lang::syntax::{FileKind, MAX_BYTES, parse};
+use runi_lang::workspace::manifest::PACKAGES;
+use runi_model::ir::{Pipeline, Route};
+use runi_model::name::slug;
+use runi_model::record::StageKind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How often a sample on which the run fails is divided in halves.
+const SPLITS: usize = 4;
+/// How many things one example covers at most, so that it stays readable.
+const ITEMS: usize = 12;
+/// A cell that is the same after this time does not depend on the clock.
+const LATER: TimeDelta = TimeDelta::seconds(4000 * 86_400 + 26_723);
+
+#[derive(Debug, Clone)]
+pub struct Proposal {
+    /// The feature file, relative to the workspace.
+    pub path: String,
+    /// The slug of the scenario.
+    pub scenario: String,
+    /// The `Examples:` block.
+    pub text: String,
+    pub covers: Vec<Item>,
+    /// Where the scenario ends, in bytes.
+    end: usize,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Proposals {
+    pub examples: Vec<Proposal>,
+    /// What neither a test nor a proposal covers.
+    pub unreached: Vec<Item>,
+    /// The scenarios for which there are no rows, each with the reason.
+    pub skipped: Vec<(String, String)>,
+}
+
+impl Proposals {
+    /// `coverage` is that of the existing tests.
+    #[must_use]
+    pub fn find(suite: &Suite<'_>, selection: &Selection, coverage: &Coverage, settings: Settings) -> Self {
+        let mut proposals = Self::default();
+        let mut open: BTreeSet<Item> = coverage.uncovered().cloned().collect();
+        let is_own = |pipeline: &&Pipeline| !pipeline.origin.path.starts_with(&format!("{PACKAGES}/"));
+        for pipeline in suite.pipelines.iter().filter(is_own).filter(|pipeline| selection.has_scenario(&pipeline.slug)) {
+            if let Err(reason) = proposals.add(suite, pipeline, settings, &mut open) {
+                proposals.skipped.push((pipeline.slug.clone(), reason));
+            }
+        }
+        proposals.unreached = open.into_iter().collect();
+        proposals
+    }
+
+    fn add(&mut self, suite: &Suite<'_>, pipeline: &Pipeline, settings: Settings, open: &mut BTreeSet<Item>) -> Result<(), String> {
+        let feature = suite.workspace.feature(&pipeline.origin.path);
+        let scenario = feature.iter().flat_map(|feature| &feature.scenarios).find(|scenario| slug(&scenario.name.value) == pipeline.slug);
+        let Some(scenario) = scenario else { return Ok(()) };
+        let search = Search { suite, pipeline, selection: Selection::of_scenario(&pipeline.slug), sources: Source::all(pipeline)? };
+        let own: Vec<Item> = Coverage::measure(suite, &search.selection, &[]).items;
+        let mut titles: BTreeSet<String> = scenario.examples.iter().map(|example| example.title.value.clone()).collect();
+        let is_done = |open: &BTreeSet<Item>| own.iter().all(|item| !open.contains(item));
+        let mut waiting: Vec<(Sample, usize)> = Vec::new();
+        if !is_done(open) {
+            waiting.extend(samples(pipeline, &search.sources, settings)?.into_iter().rev().map(|sample| (sample, 0)));
+        }
+        while let Some((sample, splits)) = waiting.pop().filter(|_| !is_done(open)) {
+            let Some(reached) = search.reached(&sample.tables) else {
+                waiting.extend(search.halves(&sample).into_iter().filter(|_| splits < SPLITS).map(|half| (half, splits + 1)));
+                continue;
+            };
+            let wanted: BTreeSet<Item> = reached.intersection(open).take(ITEMS).cloned().collect();
+            if wanted.is_empty() {
+                continue;
+            }
+            // An example that expects no rows would pass with any mistake.
+            let sinks = if sample.is_valid { search.written(&sample.tables) } else { BTreeSet::new() };
+            let reaches_all = |tables: &[Table]| {
+                search.reached(tables).is_some_and(|reached| reached.is_superset(&wanted))
+                    && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
+            };
+            let read = if sample.is_valid { names(pipeline, "") } else { BTreeSet::new() };
+            let tables = shrink(&search.sources, &sample.tables, sample.is_valid, &read, reaches_all);
+            let Some(example) = search.example(&tables) else { continue };
+            let covers: Vec<Item> = search.reached(&tables).unwrap_or_default().into_iter().filter(|item| open.remove(item)).collect();
+            if covers.is_empty() {
+                continue;
+            }
+            let name = if sample.is_valid { "generated rows" } else { "generated rows that break rules" };
+            let numbered = (1..).map(|number| if number == 1 { name.to_owned() } else { format!("{name}, part {number}") });
+            let title = numbered.into_iter().find(|title| titles.insert(title.clone())).unwrap_or_default();
+            let (path, slug, end) = (pipeline.origin.path.clone(), pipeline.slug.clone(), scenario.range.end().into());
+            self.examples.push(Proposal { path, scenario: slug, text: example.to_text(&title), covers, end });
+            // The sample may have more to give.
+            waiting.push((sample, splits));
+        }
+        Ok(())
+    }
+
+    /// Each changed file with its old and its new text. All other lines stay as they are.
+    ///
+    /// # Errors
+    /// The path of a file that the compiler could not read afterwards.
+    pub fn files(&self, suite: &Suite<'_>) -> Result<BTreeMap<&str, (String, String)>, &str> {
+        let mut files = BTreeMap::new();
+        let mut examples: Vec<&Proposal> = self.examples.iter().collect();
+        examples.sort_by_key(|example| example.end);
+        for example in examples.into_iter().rev() {
+            let Some(old) = suite.workspace.text(&example.path) else { continue };
+            let (_, new) = files.entry(example.path.as_str()).or_insert_with(|| (old.to_string(), old.to_string()));
+            let last = old.get(..example.end).unwrap_or(&old).trim_end().len();
+            let at = old.get(last..).and_then(|rest| rest.find(['\r', '\n'])).map_or(old.len(), |rest| last + rest);
+            let block = format!("\n\n{}", example.text.trim_end());
+            new.insert_str(at, &if old.contains("\r\n") { block.replace('\n', "\r\n") } else { block });
+        }
+        for (path, (old, new)) in &files {
+            let counts = |text: &str| {
+                let (feature, problems) = lower::feature(path, &parse(text, FileKind::Feature));
+                (feature.scenarios.iter().map(|scenario| scenario.examples.len()).sum::<usize>(), problems.len())
+            };
+            let (added, (before, problems)) = (self.examples.iter().filter(|example| example.path == *path).count(), counts(old));
+            if new.len() > MAX_BYTES || counts(new) != (before + added, problems) {
+                return Err(*path);
+            }
+        }
+        Ok(files)
+    }
+}
+
+struct Search<'a> {
+    suite: &'a Suite<'a>,
+    pipeline: &'a Pipeline,
+    selection: Selection,
+    sources: Vec<Source>,
+}
+
+impl Search<'_> {
+    /// What an example with these tables covers. `None` if it cannot run.
+    fn reached(&self, tables: &[Table]) -> Option<BTreeSet<Item>> {
+        let definition = Definition::ScenarioExample(self.pipeline, Example::new(&self.sources, tables).to_ast());
+        let test = Test { name: String::new(), path: self.pipeline.origin.path.clone(), line: 0, definition };
+        let coverage = Coverage::measure(self.suite, &self.selection, &[&test]);
+        let reached = coverage.items.into_iter().filter(|item| item.rows > 0).map(|item| Item { rows: 0, ..item });
+        coverage.uncounted.is_empty().then(|| reached.collect())
+    }
+
+    /// `tables` have all columns.
+    fn run(&self, pipeline: &Pipeline, tables: &[Table]) -> Option<Captured> {
+        capture(pipeline, &inputs(&self.sources, tables, usize::MAX).ok()?).ok()
+    }
+
+    /// The sinks that get rows.
+    fn written(&self, tables: &[Table]) -> BTreeSet<String> {
+        let stages =
+            filled(&self.sources, tables).and_then(|full| self.run(self.pipeline, &full)).into_iter().flat_map(|run| run.record.stages);
+        stages.filter(|stage| stage.kind == StageKind::Sink && stage.passed > 0).map(|stage| stage.name).collect()
+    }
+
+    /// Divides the largest table.
+    fn halves(&self, sample: &Sample) -> Vec<Sample> {
+        let Some((at, table)) = sample.tables.iter().enumerate().rev().max_by_key(|(_, table)| table.rows.len()) else { return Vec::new() };
+        let half = |rows: &[_]| {
+            let mut half = sample.clone();
+            half.tables[at].rows = rows.to_vec();
+            if sample.is_valid {
+                remove_orphans(&self.sources, &mut half.tables);
+            }
+            half
+        };
+        table.rows.chunks(table.rows.len().div_ceil(2).max(1)).map(half).collect()
+    }
+
+    /// The example with the actual outputs, but without the columns that depend on chance, on the clock, or on the order of the rows.
+    fn example(&self, tables: &[Table]) -> Option<Example> {
+        let full = filled(&self.sources, tables)?;
+        let mut reversed = full.clone();
+        reversed.iter_mut().for_each(|table| table.rows.reverse());
+
+        let (now, later) = (self.run(self.pipeline, &full)?, self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?);
+        let mut example = Example::new(&self.sources, tables);
+        example.then.clear();
+        for sink in self.pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid) {
+            let (now, later) = (Output::of(&now, sink), Output::of(&later, sink));
+            let cells = |table: &Table, name: &String| -> BTreeSet<Option<String>> {
+                table
+                    .columns
+                    .iter()
+                    .position(|column| column == name)
+                    .iter()
+                    .flat_map(|at| table.rows.iter().map(|row| row[*at].clone()))
+                    .collect()
+            };
+            let printable = printable(&now.table).columns;
+            // A copy of a column that the example omits tells the reader nothing.
+            let is_filler = |name: &String| {
+                let mut omitting =
+                    full.iter().zip(tables).filter(|(full, given)| full.columns.contains(name) && !given.columns.contains(name));
+                omitting.any(|(full, _)| cells(&now.table, name).is_subset(&cells(full, name)))
+            };
+            let mut columns: Vec<&String> = printable.iter().filter(|name| now.agrees_in(&later, name)).collect();
+            if now.table.rows.is_empty() || columns.iter().all(|name| is_filler(name)) {
+                columns.truncate(1);
+            } else {
+                columns.retain(|name| !is_filler(name));
+            }
+            let [kept, other] = [&now, &later].map(|output| output.only(|name| columns.contains(&name)));
+            if !columns.is_empty() && kept.equals(&other) {
+                example.then.push((sink.name.clone(), kept.table));
+            }
+        }
+        let reasons = |captured: &Captured| {
+            captured.quarantined().into_iter().map(|row| vec![Some(row.stage), Some(row.rules.join("; "))]).collect::<Vec<_>>()
+        };
+        let (mut ours, mut theirs) = (reasons(&now), reasons(&later));
+        let quarantine = Table { columns: vec!["stage".to_owned(), "rules".to_owned()], rows: ours.clone(), ..Table::default() };
+        ours.sort();
+        theirs.sort();
+        // A column of the rows may hide one of the reasons.
+        let mut complete = example.clone();
+        complete.then.extend((ours == theirs).then(|| (INVALID.to_owned(), quarantine)));
+        [complete, example].into_iter().find(|example| !example.then.is_empty() && example.passes(self.pipeline))
+    }
+}

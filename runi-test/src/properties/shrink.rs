@@ -1,0 +1,141 @@
+//! Makes tables smaller for as long as they still show something.
+
+use super::output::project;
+use super::source::{Cell, Source, fit, remove_orphans, size};
+use crate::fill::{ExampleSource, fill};
+use crate::table::Table;
+use std::collections::BTreeSet;
+
+/// How many smaller tables are tried. It is a number and not a time, so that the result is the same on each machine.
+const ATTEMPTS: usize = 250;
+
+/// Adds the columns that the tables omit, as an example does.
+pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>> {
+    let mut examples: Vec<ExampleSource<'_>> = sources
+        .iter()
+        .zip(tables)
+        .map(|(source, table)| ExampleSource { contract: Some(&source.contract), table: table.clone() })
+        .collect();
+    fill(&mut examples).ok()?;
+    let in_order = |(source, ExampleSource { table, .. }): (&Source, ExampleSource<'_>)| {
+        let columns: Vec<String> = source.contract.fields.iter().map(|field| field.name.clone()).collect();
+        let from: Vec<usize> = columns.iter().filter_map(|name| table.columns.iter().position(|other| other == name)).collect();
+        Table { rows: table.rows.iter().map(|row| from.iter().map(|at| row[*at].clone()).collect()).collect(), columns, ..Table::default() }
+    };
+    Some(sources.iter().zip(examples).map(in_order).collect())
+}
+
+fn broken(sources: &[Source], tables: &[Table]) -> Option<usize> {
+    sources
+        .iter()
+        .zip(filled(sources, tables)?)
+        .map(|(source, table)| Some(source.broken(&table.rows)?.iter().map(Vec::len).sum::<usize>()))
+        .sum()
+}
+
+struct Shrinker<'a, F> {
+    sources: &'a [Source],
+    tables: Vec<Table>,
+    shows: F,
+    attempts: usize,
+    /// How often the rows break rules of their sources. No simpler rows may break more.
+    broken: usize,
+}
+
+/// Removes rows, then columns, and then simplifies cells. `shows` gets tables that may omit columns. Rows that refer to a removed row are
+/// removed with it, if `is_valid`. The columns in `read` stay, because the reader needs them even if an example would fill in the same values.
+pub(super) fn shrink(
+    sources: &[Source],
+    tables: &[Table],
+    is_valid: bool,
+    read: &BTreeSet<String>,
+    shows: impl FnMut(&[Table]) -> bool,
+) -> Vec<Table> {
+    let mut shrinker = Shrinker { sources, tables: tables.to_vec(), shows, attempts: 0, broken: broken(sources, tables).unwrap_or(0) };
+    shrinker.rows(is_valid);
+    shrinker.columns(read);
+    shrinker.cells();
+    shrinker.tables
+}
+
+impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
+    fn attempt(&mut self, tables: Vec<Table>) {
+        let Some(broken) = broken(self.sources, &tables).filter(|broken| *broken <= self.broken) else { return };
+        self.attempts += 1;
+        if self.attempts <= ATTEMPTS && (self.shows)(&tables) {
+            (self.tables, self.broken) = (tables, broken);
+        }
+    }
+
+    /// Tries to remove ever smaller runs of the items of a table.
+    fn remove(&mut self, number: usize, len: fn(&Table) -> usize, cut: impl Fn(&mut Vec<Table>, std::ops::Range<usize>) -> bool) {
+        let mut width = len(&self.tables[number]);
+        while width > 0 && self.attempts < ATTEMPTS {
+            // The end goes first, because the first rows have the boundary values.
+            let mut end = len(&self.tables[number]);
+            while end > 0 {
+                let (start, mut tables) = (end.saturating_sub(width), self.tables.clone());
+                if cut(&mut tables, start..end) {
+                    self.attempt(tables);
+                }
+                end = start.min(len(&self.tables[number]));
+            }
+            width = if width == 1 { 0 } else { width.min(len(&self.tables[number])).div_ceil(2) };
+        }
+    }
+
+    fn rows(&mut self, is_valid: bool) {
+        let sources = self.sources;
+        loop {
+            let before = size(&self.tables);
+            for number in 0..sources.len() {
+                let cut = |tables: &mut Vec<Table>, range| {
+                    tables[number].rows.drain(range);
+                    if is_valid {
+                        remove_orphans(sources, tables);
+                    }
+                    true
+                };
+                self.remove(number, |table| table.rows.len(), cut);
+            }
+            if sources.len() == 1 || size(&self.tables) == before {
+                return;
+            }
+        }
+    }
+
+    fn columns(&mut self, read: &BTreeSet<String>) {
+        for number in 0..self.tables.len() {
+            let cut = |tables: &mut Vec<Table>, range: std::ops::Range<usize>| {
+                let removed: Vec<String> = tables[number].columns[range].iter().filter(|name| !read.contains(*name)).cloned().collect();
+                tables[number] = project(&tables[number], |name| !removed.contains(name));
+                !removed.is_empty() && !tables[number].columns.is_empty() && !tables[number].rows.is_empty()
+            };
+            self.remove(number, |table| table.columns.len(), cut);
+        }
+    }
+
+    /// A value is replaced in all tables at once, so that rows still join and tie.
+    fn cells(&mut self) {
+        let mut seen: Vec<String> = Vec::new();
+        for (number, source) in self.sources.iter().enumerate() {
+            for (row, at) in (0..self.tables[number].rows.len()).flat_map(|row| (0..source.contract.fields.len()).map(move |at| (row, at)))
+            {
+                let table = &self.tables[number];
+                let Some(field) = table.columns.get(at).and_then(|name| source.contract.field(name)) else { continue };
+                let Some(old) = table.rows[row][at].clone().filter(|old| old.len() > 3 && !seen.contains(old)) else { continue };
+                let simple = if field.ty.is_numeric() { ["1", "2", "3", "4"] } else { ["a", "b", "c", "d"] };
+                let days = ["2026-01-01", "2026-01-02", "2026-01-03", "2026-01-04"];
+                let is_new = |text: &String| !self.tables.iter().flat_map(|table| &table.rows).flatten().flatten().any(|cell| cell == text);
+                let new: Cell = simple.iter().chain(&days).filter_map(|text| fit(text, &field.ty)).find(is_new);
+                seen.extend(new.iter().chain([&old]).cloned());
+                let mut tables = self.tables.clone();
+                let cells = tables.iter_mut().flat_map(|table| &mut table.rows).flatten();
+                cells.filter(|cell| cell.as_ref() == Some(&old)).for_each(|cell| cell.clone_from(&new));
+                if new.is_some_and(|new| new.len() <= old.len()) {
+                    self.attempt(tables);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! What the SQL of a scenario tells about interesting rows: its constants, and the columns that it joins.
+
+use chrono::{DateTime, Utc};
+use runi_model::ir::{NodeKind, Pipeline, Route, RowAction};
+use runi_model::sql::{Binding, Bindings};
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Token, Tokenizer};
+use std::collections::BTreeSet;
+
+/// How many tokens may be between a column and the `=` that compares it, as in `cast(t.at as date) = r.day`.
+const REACH: usize = 6;
+
+/// A token, with parameters replaced by what they stand for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Part {
+    Name(String),
+    Number(String),
+    Text(String),
+    Equals,
+    Other,
+}
+
+pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
+    let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize().unwrap_or_default();
+    let mut parts = Vec::new();
+    let mut sign = "";
+    for token in tokens.into_iter().filter(|token| !matches!(token, Token::Whitespace(_))) {
+        let next_sign = if token == Token::Minus { "-" } else { "" };
+        parts.push(match token {
+            Token::Word(word) => Part::Name(word.value),
+            Token::Number(digits, _) => Part::Number(format!("{sign}{digits}")),
+            Token::SingleQuotedString(text) => Part::Text(text),
+            Token::Eq => Part::Equals,
+            Token::Placeholder(name) => match bindings.iter().find(|(bound, _)| name.strip_prefix('$') == Some(bound)) {
+                Some((_, Binding::Column(column))) => Part::Name(column.clone()),
+                Some((_, Binding::Value { ty, text: Some(text) })) if ty.is_numeric() => Part::Number(text.clone()),
+                Some((_, Binding::Value { text: Some(text), .. })) => Part::Text(text.clone()),
+                _ => Part::Other,
+            },
+            _ => Part::Other,
+        });
+        sign = next_sign;
+    }
+    parts
+}
+
+pub(super) fn mentions(sql: &str, bindings: &Bindings, column: &str) -> bool {
+    parts(sql, bindings).iter().any(|part| matches!(part, Part::Name(name) if name == column))
+}
+
+/// Calls `visit` with each expression and each `select` of the steps, checks and routes.
+fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Bindings)) {
+    for node in &mut pipeline.nodes {
+        match &mut node.kind {
+            NodeKind::Source(_) => {}
+            NodeKind::Rows(rows) => {
+                rows.when.iter_mut().chain(&mut rows.then).for_each(|condition| visit(&mut condition.sql, &rows.bindings));
+                for action in &mut rows.actions {
+                    match action {
+                        RowAction::Assign(assignments) => assignments.iter_mut().for_each(|(_, sql)| visit(sql, &rows.bindings)),
+                        RowAction::KeepWhere(sql) | RowAction::DropWhere(sql) => visit(sql, &rows.bindings),
+                        RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
+                    }
+                }
+            }
+            NodeKind::Query(query) => {
+                visit(&mut query.sql, &query.bindings);
+                query.then.iter_mut().for_each(|condition| visit(&mut condition.sql, &query.bindings));
+            }
+        }
+    }
+    pipeline.checks.iter_mut().for_each(|check| visit(&mut check.condition.sql, &pipeline.variables));
+    for sink in &mut pipeline.sinks {
+        if let Route::When(sql) = &mut sink.route {
+            visit(sql, &pipeline.variables);
+        }
+    }
+}
+
+/// The names in the SQL of a step and of the checks after it. If the scenario has no such step, the names in all of its SQL.
+pub(super) fn names(pipeline: &Pipeline, step: &str) -> BTreeSet<String> {
+    let mut pipeline = pipeline.clone();
+    if let Some(node) = pipeline.nodes.iter().find(|node| node.name == step).cloned() {
+        pipeline.checks.retain(|check| check.input == node.id);
+        (pipeline.nodes, pipeline.sinks) = (vec![node], Vec::new());
+    }
+    let mut names = BTreeSet::new();
+    each_sql(&mut pipeline, |sql, bindings| {
+        names.extend(parts(sql, bindings).into_iter().filter_map(|part| if let Part::Name(name) = part { Some(name) } else { None }));
+    });
+    names
+}
+
+pub(super) fn reads_clock(pipeline: &Pipeline) -> bool {
+    names(pipeline, "").iter().any(|name| ["now", "current_timestamp", "current_time"].contains(&name.to_lowercase().as_str()))
+}
+
+/// The pipeline with a clock that stands still. Otherwise no two runs would have the same `now()`.
+pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
+    let now = format!("(timestamp '{}')", at.format("%FT%TZ"));
+    let mut pipeline = pipeline.clone();
+    each_sql(&mut pipeline, |sql, _| {
+        let tokens = Tokenizer::new(&GenericDialect {}, sql).with_unescape(false).tokenize().unwrap_or_default();
+        let (mut rest, mut text, mut has_clock) = (tokens.as_slice(), String::new(), false);
+        while let [token, after @ ..] = rest {
+            let call = after.strip_prefix(&[Token::LParen, Token::RParen]);
+            let clock = match token.to_string().to_lowercase().as_str() {
+                "now" if call.is_some() => Some(now.clone()),
+                "current_timestamp" => Some(now.clone()),
+                "current_date" => Some(format!("cast({now} as date)")),
+                "current_time" => Some(format!("cast({now} as time)")),
+                _ => None,
+            };
+            has_clock |= clock.is_some();
+            rest = call.filter(|_| clock.is_some()).unwrap_or(after);
+            text.push_str(&clock.unwrap_or_else(|| token.to_string()));
+        }
+        if has_clock {
+            *sql = text;
+        }
+    });
+    pipeline
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Hints {
+    /// Each constant, and the field that comes last before it.
+    pub(super) constants: Vec<(Option<String>, Part)>,
+    /// All names in the SQL.
+    pub(super) names: BTreeSet<String>,
+    /// Fields that an `=` or a `using` compares.
+    pub(super) joins: Vec<(String, String)>,
+}
+
+impl Hints {
+    /// `fields` are the names of the fields of all sources.
+    pub(super) fn of(pipeline: &Pipeline, fields: &[&str]) -> Self {
+        let mut renamed = Vec::new();
+        for node in &pipeline.nodes {
+            let NodeKind::Rows(rows) = &node.kind else { continue };
+            for action in &rows.actions {
+                match action {
+                    RowAction::Rename(names) => renamed.extend(names.iter().map(|(old, new)| (new.clone(), old.clone()))),
+                    // A computed column stands for the first field that it reads.
+                    RowAction::Assign(assignments) => renamed.extend(assignments.iter().filter_map(|(new, sql)| {
+                        Some((new.clone(), (*fields.iter().find(|field| mentions(sql, &rows.bindings, field))?).to_owned()))
+                    })),
+                    _ => {}
+                }
+            }
+        }
+        let field = |part: &Part| match part {
+            Part::Name(name) if fields.contains(&name.as_str()) => Some(name.clone()),
+            Part::Name(name) => renamed.iter().find(|(new, _)| new == name).map(|(_, old)| old.clone()),
+            _ => None,
+        };
+        let mut hints = Self { names: names(pipeline, ""), ..Self::default() };
+        each_sql(&mut pipeline.clone(), |sql, bindings| {
+            let parts = parts(sql, bindings);
+            for (at, part) in parts.iter().enumerate() {
+                let (before, after) = (parts.iter().take(at).rev(), parts.iter().skip(at + 1));
+                let is_column = |part: &&Part| matches!(part, Part::Name(_) | Part::Other);
+                match part {
+                    Part::Number(_) | Part::Text(_) => hints.constants.push((before.clone().find_map(field), part.clone())),
+                    Part::Equals => {
+                        let left = before.take(REACH).take_while(is_column).find_map(field);
+                        hints.joins.extend(left.zip(after.take(REACH).take_while(is_column).find_map(field)));
+                    }
+                    Part::Name(word) if word.eq_ignore_ascii_case("using") => {
+                        let names = after.take_while(|part| **part == Part::Other || field(part).is_some()).filter_map(field);
+                        hints.joins.extend(names.map(|name| (name.clone(), name)));
+                    }
+                    // Subqueries, aliases and natural joins hide which columns meet. Equal names are the best guess.
+                    Part::Name(word) if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str()) => {
+                        if parts.iter().any(|part| matches!(part, Part::Name(word) if word.eq_ignore_ascii_case("select"))) {
+                            hints.joins.extend(before.take(2).find_map(field).zip(after.take(REACH).find_map(field)));
+                            hints.joins.splice(0..0, fields.iter().map(|name| ((*name).to_owned(), (*name).to_owned())));
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        });
+        hints
+    }
+}
