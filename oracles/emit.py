@@ -159,7 +159,7 @@ def trades(args, root):
 def every_construct(args, root):
     space, databases = prepare(args, root, HERE / "emitted")
     compare(space, databases, run=["--start", "2026-01-05", "--end", "2026-01-05"], emit=["--interval", "2026-01-05"])
-    shutil.copy(root / "data/later_changes.csv", root / "data/changes.csv")
+    shutil.copy(root / "later/changes.csv", root / "data/changes.csv")
     note = compare(space, databases, run=["--start", "2026-01-06", "--end", "2026-01-06"], emit=["--interval", "2026-01-06"])
     assert not (root / "injected").exists()
 
@@ -194,7 +194,7 @@ def everyday(args, root):
     fill = "".join(f'{tables[path]}; insert into runi_data."{path}" values {rows};' for path, rows in filled.items())
     assert postgres.run(f"create schema runi_data; {fill}").returncode == 0
     note = compare(space, databases, inputs=filled)
-    shutil.copy(root / "data/later_stock.csv", root / "data/stock.csv")
+    shutil.copy(root / "later/stock.csv", root / "data/stock.csv")
     compare(space, databases, only=["merge", "sums"], inputs=filled)
     assert ":raw" not in duck.run("select table_name from information_schema.tables;").stdout
 

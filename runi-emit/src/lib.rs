@@ -1,19 +1,22 @@
-//! Writes pipelines as SQL that runs without Runi, and gives the same rows. `docs/emit.md` describes the script.
+//! Writes pipelines as SQL or Rust that runs without Runi, and gives the same rows. `docs/emit.md` describes both.
 //!
 //! ```text
 //! lower      A pipeline becomes views, tables, requirements and outputs. This part knows what a run does.
 //! translate  Expressions and `select`s with their types become SQL with the same meaning, or are refused.
 //! dialect    What differs between the databases.
 //! script     Puts the statements of all scenarios into one transaction.
+//! rust       Writes a crate instead.
 //! ```
 
 mod dialect;
 mod lower;
 mod quote;
+mod rust;
 mod script;
 mod translate;
 
 pub use dialect::{Dialect, DuckDb, Postgres};
+pub use rust::{Crate, rust};
 
 use runi_model::diagnostic::{Code, Severity};
 use runi_model::diagnostics::emit::REFUSED_INPUT;
@@ -57,6 +60,16 @@ pub struct Script {
 /// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
+    let (scenarios, gaps) = in_order(pipelines, |pipeline| {
+        let mut scenario = lower::lower(pipeline, pipelines, dialect)?;
+        let gaps = std::mem::take(&mut scenario.gaps);
+        Ok((scenario, gaps))
+    });
+    Script { text: script::write(&scenarios, &gaps, dialect), gaps }
+}
+
+/// Emits each pipeline after those whose outputs it reads, unless one of them was refused.
+fn in_order<T>(pipelines: &[Pipeline], mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<Gap>), Gap>) -> (Vec<T>, Vec<Gap>) {
     let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
     // The compiler has already refused cycles.
     let order = graph.order(&(0..pipelines.len()).collect()).unwrap_or_else(|_| (0..pipelines.len()).collect());
@@ -67,11 +80,11 @@ pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
                 let message = format!("`{}` is not emitted, because it reads the output of `{}`", pipeline.scenario, writer.scenario);
                 Err(Gap { code: &REFUSED_INPUT, origin: pipeline.origin.clone(), message })
             }
-            None => lower::lower(pipeline, pipelines, dialect),
+            None => emit(pipeline),
         };
         match lowered {
-            Ok(mut scenario) => {
-                gaps.append(&mut scenario.gaps);
+            Ok((scenario, own)) => {
+                gaps.extend(own);
                 scenarios.push(scenario);
             }
             Err(gap) => {
@@ -80,5 +93,12 @@ pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
             }
         }
     }
-    Script { text: script::write(&scenarios, &gaps, dialect), gaps }
+    (scenarios, gaps)
+}
+
+/// The environment variable with the key for masks.
+fn key_variable(pipeline: &Pipeline) -> Expressed<String> {
+    let reference = pipeline.mask_key.as_deref().ok_or("a keyed mask without a `mask_key`")?;
+    let words = reference.trim_start_matches("secret://").replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    Ok(format!("RUNI_KEY_{}", words.to_ascii_uppercase()))
 }

@@ -1,7 +1,8 @@
-//! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL.
+//! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or Rust.
 
 use crate::cli::Global;
 use crate::comparison;
+use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
 use crate::render::graph::Graph;
 use crate::render::{dot, mermaid, plan};
@@ -11,10 +12,11 @@ use clap::{Args, ValueEnum};
 use runi_emit::{Dialect, DuckDb, Postgres};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
+use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  runi compile clean-orders --emit plan\n  runi compile --emit mermaid > pipeline.mmd\n  runi compile --emit sql --dialect duckdb > pipeline.sql"
+    after_help = "Examples:\n  runi compile clean-orders --emit plan\n  runi compile --emit mermaid > pipeline.mmd\n  runi compile --emit sql --dialect duckdb > pipeline.sql\n  runi compile --emit rust --out pipelines"
 )]
 pub(crate) struct CompileArgs {
     /// Scenarios to show (default: all)
@@ -26,8 +28,11 @@ pub(crate) struct CompileArgs {
     /// Database for `--emit sql`
     #[arg(long, value_enum, value_name = "NAME", required_if_eq("emit", "sql"))]
     pub dialect: Option<Database>,
-    /// Hour, day or month for which `--emit sql` writes scenarios with `@interval` (default: the last that has ended)
-    #[arg(long, value_name = "TIME", requires = "dialect")]
+    /// Directory for `--emit rust`
+    #[arg(long, value_name = "DIRECTORY", required_if_eq("emit", "rust"))]
+    pub out: Option<PathBuf>,
+    /// Hour, day or month for which SQL or Rust is written if a scenario has `@interval` (default: the last that has ended)
+    #[arg(long, value_name = "TIME")]
     pub interval: Option<Interval>,
 }
 
@@ -47,11 +52,19 @@ pub(crate) enum Emit {
     Json,
     /// A script that computes the same outputs in a database, without Runi
     Sql,
+    /// A crate that writes the same files, without Runi
+    Rust,
 }
 
 pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.dialect.is_some() && args.emit != Emit::Sql {
         return Err(CommandError::usage("`--dialect` only applies to SQL").hint("add `--emit sql`"));
+    }
+    if args.out.is_some() && args.emit != Emit::Rust {
+        return Err(CommandError::usage("`--out` only applies to Rust").hint("add `--emit rust`"));
+    }
+    if args.interval.is_some() && !matches!(args.emit, Emit::Sql | Emit::Rust) {
+        return Err(CommandError::usage("`--interval` only applies to SQL and Rust").hint("remove `--interval`"));
     }
     let pipelines = match workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)? {
         Ok((_, pipelines)) => pipelines,
@@ -63,12 +76,12 @@ pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result
         Emit::Dot => shell.print(&dot::render(&graphs())),
         Emit::Mermaid => shell.print(&mermaid::render(&graphs())),
         Emit::Json => shell.print_json(&pipelines)?,
-        Emit::Sql => return sql(pipelines, args, shell),
+        Emit::Sql | Emit::Rust => return translate(pipelines, args, shell),
     }
     Ok(Exit::Ok)
 }
 
-fn sql(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) -> Result<Exit, CommandError> {
+fn translate(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) -> Result<Exit, CommandError> {
     if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
         return Err(CommandError::usage("no selected scenario has an `@interval`").hint("remove `--interval`"));
     }
@@ -81,12 +94,20 @@ fn sql(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) -> Resul
         }
         *pipeline = pipeline.during(interval);
     }
-    let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) { &Postgres } else { &DuckDb };
-    let script = runi_emit::sql(&pipelines, dialect);
-    shell.print_file(&script.text);
-    for gap in &script.gaps {
+    let (kind, gaps) = if let Some(directory) = &args.out {
+        let emitted = runi_emit::rust(&pipelines);
+        emitted_crate::write(directory, &emitted.files)?;
+        shell.message(&format!("wrote the crate `{}`; its README.md says how to build and run it", directory.display()));
+        ("crate", emitted.gaps)
+    } else {
+        let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) { &Postgres } else { &DuckDb };
+        let script = runi_emit::sql(&pipelines, dialect);
+        shell.print_file(&script.text);
+        ("script", script.gaps)
+    };
+    for gap in &gaps {
         if gap.is_refusal() { shell.error_text(&gap.to_string()) } else { shell.message(&gap.to_string()) }
     }
-    let Some(refusal) = script.gaps.iter().find(|gap| gap.is_refusal()) else { return Ok(Exit::Ok) };
-    Err(CommandError::problems("the script lacks some of the selected scenarios").explained(refusal.code.id))
+    let Some(refusal) = gaps.iter().find(|gap| gap.is_refusal()) else { return Ok(Exit::Ok) };
+    Err(CommandError::problems(format!("the {kind} lacks some of the selected scenarios")).explained(refusal.code.id))
 }

@@ -18,6 +18,7 @@ mod deletion_vectors;
 mod diff;
 mod documents;
 mod emit;
+mod emit_rust;
 mod encrypted_files;
 mod encryption;
 mod environments;

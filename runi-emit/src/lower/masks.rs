@@ -50,9 +50,7 @@ impl Lowering<'_> {
     fn key(&mut self, column: &SinkColumn, mask: &Mask) -> Expressed<String> {
         let table = self.qualified(KEY);
         if self.out.key_variable.is_none() {
-            let reference = self.pipeline.mask_key.as_deref().ok_or("a keyed mask without a `mask_key`")?;
-            let words = reference.trim_start_matches("secret://").replace(|character: char| !character.is_ascii_alphanumeric(), "_");
-            let variable = format!("RUNI_KEY_{}", words.to_ascii_uppercase());
+            let variable = crate::key_variable(self.pipeline)?;
             let (statement, key) = self.dialect.variable(&variable);
             self.out.statements.extend(statement.map(Statement::Native));
             self.table(KEY, format!("select {key} as k"));

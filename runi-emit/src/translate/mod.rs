@@ -51,16 +51,16 @@ pub(crate) fn is_nested(ty: &DataType) -> bool {
     matches!(ty, DataType::List(_) | DataType::Struct(_) | DataType::Map(..))
 }
 
-fn is_float(ty: &DataType) -> bool {
+pub(crate) fn is_float(ty: &DataType) -> bool {
     matches!(ty, DataType::Float32 | DataType::Float64)
 }
 
-fn constant(scalar: &Scalar) -> Option<&str> {
+pub(crate) fn constant(scalar: &Scalar) -> Option<&str> {
     if let ScalarKind::Literal(text) = &scalar.kind { text.as_deref() } else { None }
 }
 
 /// The operands of a chain of `and` or of `or`.
-fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
+pub(crate) fn parts<'s>(scalar: &'s Scalar, op: &str) -> Vec<&'s Scalar> {
     let (mut open, mut parts) = (vec![scalar], Vec::new());
     while let Some(part) = open.pop() {
         match &part.kind {

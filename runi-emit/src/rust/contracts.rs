@@ -1,0 +1,153 @@
+//! A function for each contract. Its rules have the order of `ContractRules` in the engine.
+
+use super::code::{self, Code, Names, text, texts};
+use super::sql::{expression, literal, name};
+use crate::Expressed;
+use crate::quote::{self, one_line};
+use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
+use runi_model::ir::ContractBinding;
+use runi_model::name::snake_case;
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::Bindings;
+use runi_model::types::DataType;
+
+#[derive(Clone, Default)]
+pub(super) struct Contracts {
+    names: Names,
+    /// The name and the body of each function, after its comment.
+    functions: Vec<(String, String, String)>,
+}
+
+pub(super) fn policy(on_fail: OnFail) -> Code {
+    match on_fail {
+        OnFail::Warn => "Warn",
+        OnFail::Quarantine => "Quarantine",
+        OnFail::Fail => "Fail",
+    }
+    .into()
+}
+
+impl Contracts {
+    /// The call of its function, for rows with the types of its fields, or else with those of `schema`.
+    pub(super) fn of(&mut self, binding: &ContractBinding, schema: Option<&Schema>) -> Expressed<String> {
+        let contract = &binding.contract;
+        let column = |field: &Field| Column {
+            name: field.name.clone(),
+            ty: schema.and_then(|schema| schema.get(&field.name)).map_or(&field.ty, |column| &column.ty).clone(),
+            nullable: true,
+        };
+        let schema = Schema { columns: contract.fields.iter().map(column).collect() };
+        let mut body = Code::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
+        for (field, column) in contract.fields.iter().zip(&schema.columns) {
+            body += &field_rules(contract, field, &column.ty)?;
+        }
+        body.extend(contract.keys.iter().map(|own| key(contract, own)));
+        for reference in &contract.references {
+            let on_fail = policy(reference.on_fail.unwrap_or(contract.on_fail));
+            body += &line("references", vec![text(&reference.column), text(&reference.contract), text(&reference.target), on_fail]);
+        }
+        for rule in &contract.rules {
+            let condition = expression(&rule.sql, &schema, &Bindings::new(), Some(&DataType::Boolean))?.0;
+            body += &line(
+                "rule",
+                vec![text(&format!("rule:{}", rule.title)), text(&condition), policy(rule.on_fail.unwrap_or(contract.on_fail))],
+            );
+        }
+        Ok(self.add(&format!("The contract {}.", contract.name), &snake_case(&contract.name), body))
+    }
+
+    /// The same for a source without a contract.
+    pub(super) fn columns(&mut self, source: &str, schema: &Schema) -> Expressed<String> {
+        let mut body = "    let mut it = Contract::default();\n".to_owned();
+        for column in &schema.columns {
+            body += &line("field", vec![text(&column.name), code::data_type(&column.ty)?, policy(OnFail::Quarantine)]);
+        }
+        Ok(self.add(&format!("The columns of the source {source}."), &format!("{source}_columns"), body))
+    }
+
+    fn add(&mut self, comment: &str, wanted: &str, body: String) -> String {
+        let known = self.functions.iter().find(|(.., known)| *known == body).map(|(_, name, _)| name.clone());
+        let name = known.unwrap_or_else(|| {
+            let name = self.names.add(wanted);
+            self.functions.push((one_line(comment), name.clone(), body));
+            name
+        });
+        format!("contracts::{name}()")
+    }
+
+    pub(super) fn file(&self) -> String {
+        let function = |(comment, name, body): &(String, String, String)| {
+            format!("\n/// {comment}\npub fn {name}() -> Contract {{\n{body}    it\n}}\n")
+        };
+        let functions: String = self.functions.iter().map(function).collect();
+        let import = if functions.is_empty() { "" } else { "\nuse support::*;\n" };
+        format!(
+            "//! The fields of rows, and their rules. The last argument says what happens to a row that breaks one.\n{import}{functions}"
+        )
+    }
+}
+
+fn line(method: &str, arguments: Vec<Code>) -> String {
+    Code::call(&format!("it.{method}"), arguments).statement(";")
+}
+
+fn key(contract: &Contract, key: &Key) -> String {
+    let order = || vec![Code::option(key.order.as_deref().map(text))];
+    let duplicates = match key.duplicates {
+        Duplicates::RejectAll => "Duplicates::RejectAll".into(),
+        Duplicates::KeepFirst => Code::call("Duplicates::KeepFirst", order()),
+        Duplicates::KeepLast => Code::call("Duplicates::KeepLast", order()),
+    };
+    line(if key.primary { "key" } else { "unique" }, vec![texts(&key.columns), duplicates, policy(key.on_fail.unwrap_or(contract.on_fail))])
+}
+
+fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<String> {
+    let (column, rules, own) = (name(&field.name)?, &field.rules, || text(&field.name));
+    let policy = |on_fail: Option<OnFail>| policy(on_fail.unwrap_or(contract.on_fail));
+    let rule =
+        |id: &str, condition: &str, on_fail| line("rule", vec![text(&format!("{id}:{}", field.name)), text(condition), policy(on_fail)]);
+    let mut lines = line("field", vec![own(), code::data_type(&field.ty)?, policy(rules.conversion)]);
+    let primary = contract.keys.iter().find(|key| key.primary && key.columns.contains(&field.name));
+    if let Some(on_fail) = rules.required.or_else(|| primary.map(|key| key.on_fail)) {
+        lines += &line("required", vec![own(), policy(on_fail)]);
+    }
+    if let DataType::Enum(values) = &field.ty {
+        lines += &rule("enum", &format!("{column} in ({})", quote::texts(values.iter().map(String::as_str))), rules.enumeration);
+    } else if field.ty.has_enum() {
+        return Err("an `enum` inside of a list or a struct".to_owned());
+    }
+    if let Some(range) = &rules.range {
+        lines += &rule("range", &inside(&column, ty, range)?, range.on_fail);
+    }
+    if let Some(range) = &rules.length {
+        let function = if ty.is_textual() { "length" } else { "array_length" };
+        lines += &rule("length", &inside(&format!("{function}({column})"), &DataType::Int64, range)?, range.on_fail);
+    }
+    if let Some((pattern, on_fail)) = &rules.matches {
+        lines += &line("matches", vec![own(), text(pattern), policy(*on_fail)]);
+    }
+    if let Some((format, on_fail)) = &rules.format {
+        lines += &line("format", vec![own(), text(format), policy(*on_fail)]);
+    }
+    lines.extend(rules.unique.iter().map(|own| key(contract, own)));
+    Ok(lines)
+}
+
+fn inside(value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
+    let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
+    let mut parts: Vec<String> = is_float.then(|| format!("not isnan({value})")).into_iter().collect();
+    for (limit, op) in [(&range.min, ">"), (&range.max, "<")] {
+        let Some(limit) = limit.as_ref().map(|limit| limit.trim().trim_matches(['\'', '"'])) else { continue };
+        let limit = match ty {
+            // A cast would round the limit.
+            _ if ty.is_numeric() && !is_float => {
+                let number = limit.replace('_', "");
+                let is_plain = number.parse::<f64>().is_ok() && number.bytes().all(|byte| b"+-.0123456789".contains(&byte));
+                is_plain.then_some(number).ok_or_else(|| format!("the limit `{limit}`"))?
+            }
+            _ => literal(Some(&limit.replace('_', "")), ty)?,
+        };
+        parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "" } else { "=" }));
+    }
+    Ok(if parts.is_empty() { "true".to_owned() } else { parts.join(" and ") })
+}

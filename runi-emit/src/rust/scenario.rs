@@ -1,0 +1,314 @@
+//! The module of a scenario: its sources, steps, sinks and verdicts, from top to bottom.
+
+use super::code::{self, Code, comment, text, texts};
+use super::contracts::{Contracts, policy};
+use super::sinks::format;
+use super::sql::{self, expression};
+use crate::quote::one_line;
+use crate::{Expressed, Gap};
+use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
+use runi_model::contract::{DriftPolicy, OnFail};
+use runi_model::diagnostic::Code as Diagnostic;
+use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT};
+use runi_model::ir::{Condition, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::Bindings;
+use runi_model::types::DataType;
+use std::collections::BTreeMap;
+
+pub(super) struct Module {
+    pub(super) slug: String,
+    pub(super) text: String,
+    /// The environment variable with the key for masks.
+    pub(super) key_variable: Option<String>,
+}
+
+/// The last view of a node, which has the rows that keep all of its rules.
+#[derive(Clone)]
+pub(super) struct View {
+    pub(super) name: String,
+    pub(super) schema: Schema,
+}
+
+pub(super) struct Writer<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) contracts: &'a mut Contracts,
+    pub(super) body: String,
+    pub(super) key_variable: Option<String>,
+    /// The code and the place for a refusal of the part that is being written.
+    pub(super) blame: (&'static Diagnostic, &'a Origin),
+    views: BTreeMap<NodeId, View>,
+    gaps: Vec<Gap>,
+}
+
+pub(super) fn write(pipeline: &Pipeline, contracts: &mut Contracts) -> Result<(Module, Vec<Gap>), Gap> {
+    let blame = (&INEXPRESSIBLE, &pipeline.origin);
+    let mut writer =
+        Writer { pipeline, contracts, body: String::new(), key_variable: None, blame, views: BTreeMap::new(), gaps: Vec::new() };
+    if let Err(what) = writer.pipeline() {
+        let message = format!("`{}` is not emitted, because the crate cannot express {what}", pipeline.scenario);
+        return Err(Gap { code: writer.blame.0, origin: writer.blame.1.clone(), message });
+    }
+    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
+    let title = one_line(&format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line));
+    let text = format!(
+        "//! {title}\n\nuse crate::contracts;\nuse support::*;\n\npub fn run(run: &mut Run) -> Result<()> {{\n{}    Ok(())\n}}\n",
+        writer.body
+    );
+    Ok((Module { slug: pipeline.slug.clone(), text, key_variable: writer.key_variable }, writer.gaps))
+}
+
+impl<'a> Writer<'a> {
+    fn pipeline(&mut self) -> Expressed<()> {
+        let pipeline = self.pipeline;
+        self.call("run.title", vec![text(&pipeline.scenario)]);
+        if pipeline.raw_quarantine {
+            self.call("run.quarantine_raw_rows", Vec::new());
+        }
+        self.sources()?;
+        for node in &pipeline.nodes {
+            self.at(&node.origin);
+            let view = match &node.kind {
+                NodeKind::Source(_) => continue,
+                NodeKind::Rows(step) => {
+                    self.heading(node, "Step", step.uses.as_deref());
+                    self.rows(node.name.clone(), &self.view(step.input)?, step)?
+                }
+                NodeKind::Query(query) => self.query(node, query)?,
+            };
+            let view = self.validated(node, view)?;
+            self.views.insert(node.id, view);
+        }
+        self.sinks()?;
+        self.verdicts()?;
+        let around = [
+            (pipeline.schedule.is_some(), "`@schedule`"),
+            (pipeline.retry.is_some(), "`@retry`"),
+            (pipeline.timeout.is_some(), "`@timeout`"),
+            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
+            (pipeline.during.is_some(), "the other intervals of `@interval`"),
+        ];
+        self.at(&pipeline.origin);
+        around.into_iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(what));
+        for alert in &pipeline.alerts {
+            self.at(&alert.origin);
+            self.left_out("`@alert`");
+        }
+        Ok(())
+    }
+
+    pub(super) fn at(&mut self, origin: &'a Origin) {
+        self.blame = (&INEXPRESSIBLE, origin);
+    }
+
+    pub(super) fn left_out(&mut self, what: &str) {
+        self.gaps.push(Gap { code: &LEFT_OUT, origin: self.blame.1.clone(), message: format!("the crate leaves out {what}") });
+    }
+
+    pub(super) fn call(&mut self, function: &str, arguments: Vec<Code>) {
+        self.body += &Code::call(function, arguments).statement(";");
+    }
+
+    /// A call that can fail.
+    pub(super) fn attempt(&mut self, function: &str, arguments: Vec<Code>) {
+        self.body += &Code::call(function, arguments).statement("?;");
+    }
+
+    pub(super) fn section(&mut self, title: &str) {
+        self.body += &format!("\n{}", comment(title));
+    }
+
+    fn heading(&mut self, node: &Node, kind: &str, uses: Option<&str>) {
+        self.section(&format!(
+            "{kind} {}{}",
+            node.name,
+            uses.filter(|uses| *uses != node.name).map(|uses| format!(": {uses}")).unwrap_or_default()
+        ));
+        let others: Vec<&str> = node.schema.names().filter(|name| !node.sensitive.iter().any(|own| own == name)).collect();
+        if others.len() < node.sensitive.len() {
+            self.call("run.sensitive_except", vec![text(&node.name), texts(others)]);
+        } else if !node.sensitive.is_empty() {
+            self.call("run.sensitive", vec![text(&node.name), texts(&node.sensitive)]);
+        }
+    }
+
+    pub(super) fn view(&self, id: NodeId) -> Expressed<View> {
+        self.views.get(&id).cloned().ok_or_else(|| format!("the order in which `{}` is read", self.pipeline.node_name(id)))
+    }
+
+    /// Reads each source after those that it refers to.
+    fn sources(&mut self) -> Expressed<()> {
+        let as_source = |node: &'a Node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None };
+        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.nodes.iter().filter_map(as_source).collect();
+        while let Some((first, _)) = open.first() {
+            self.at(&first.origin);
+            let is_open = |name: &str| open.iter().flat_map(|(_, source)| &source.contract).any(|binding| binding.contract.name == name);
+            let is_ready = |(_, source): &(&Node, &SourceNode)| {
+                !source.contract.iter().flat_map(|binding| &binding.contract.references).any(|reference| is_open(&reference.contract))
+            };
+            let ready = open.iter().position(is_ready).ok_or("`@references` of a source to itself")?;
+            let (node, source) = open.remove(ready);
+            self.at(&node.origin);
+            self.source(node, source)?;
+        }
+        Ok(())
+    }
+
+    fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let refused = [
+            (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
+            (contract.is_some_and(|contract| !contract.renamed.is_empty()), "`@renamed_from`"),
+            (node.schema.columns.is_empty(), "the columns of this source"),
+        ];
+        refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what))?;
+        self.heading(node, "Source", None);
+        let format = format(&source.location, &mut self.body)?;
+        let new = Code::call("Source::new", vec![text(&node.name), text(&source.location.path), format]);
+        self.body += &new.binding(if source.previous { "mut source" } else { "source" }, ";");
+        if source.previous {
+            self.call("source.may_be_missing", Vec::new());
+        }
+        let function = match &source.contract {
+            Some(binding) => self.contracts.of(binding, None)?,
+            None => self.contracts.columns(&node.name, &node.schema)?,
+        };
+        self.attempt("run.read", vec!["&source".into(), format!("&{function}").into()]);
+        for contract in contract.iter() {
+            let around = [(contract.freshness.is_some(), "freshness"), (contract.drift != DriftPolicy::default(), "drift")];
+            around.iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(&format!("`@{what}` of `{}`", contract.name)));
+        }
+        self.views.insert(node.id, View { name: node.name.clone(), schema: node.schema.clone() });
+        Ok(())
+    }
+
+    fn validated(&mut self, node: &Node, view: View) -> Expressed<View> {
+        let Some(binding) = &node.contract else { return Ok(view) };
+        let (name, contract) = (format!("{}:contract", node.name), self.contracts.of(binding, Some(&view.schema))?);
+        self.attempt("run.validate", vec![text(&name), text(&view.name), format!("&{contract}").into()]);
+        Ok(View { name, ..view })
+    }
+
+    fn query(&mut self, node: &Node, query: &QueryNode) -> Expressed<View> {
+        self.heading(node, "Step", query.uses.as_deref());
+        let (mut schemas, mut views) = (Vec::new(), Vec::new());
+        for (called, id) in &query.views {
+            let View { name, schema } = self.view(*id)?;
+            schemas.push((called.clone(), schema));
+            views.push((called.clone(), name));
+        }
+        let relation = resolve_query(query, &schemas)?;
+        let names: Vec<String> = node.schema.names().map(str::to_owned).collect();
+        self.attempt("run.select", vec![text(&node.name), code::query(&sql::query(&relation, &names, &views)?)]);
+        let columns = names.into_iter().zip(relation.columns).map(|(name, (_, ty))| Column { name, ty, nullable: true });
+        let view = View { name: node.name.clone(), schema: Schema { columns: columns.collect() } };
+        self.checked(view, &format!("{}:then", node.name), query.then.clone(), query.on_fail, &query.bindings)
+    }
+
+    /// Adds a step that only checks conditions, if there are any.
+    pub(super) fn checked(
+        &mut self,
+        view: View,
+        stage: &str,
+        then: Vec<Condition>,
+        on_fail: OnFail,
+        bindings: &Bindings,
+    ) -> Expressed<View> {
+        let step =
+            RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail };
+        if step.then.is_empty() { Ok(view) } else { self.rows(stage.to_owned(), &view, &step) }
+    }
+
+    fn rows(&mut self, name: String, input: &View, step: &RowsNode) -> Expressed<View> {
+        let mut schema = input.schema.clone();
+        let is_empty = step.when.is_empty() && step.actions.is_empty() && step.then.is_empty();
+        let begin = Code::call("run.step", vec![text(&name), text(&input.name), policy(step.on_fail)]);
+        self.body += &begin.binding(if is_empty { "step" } else { "mut step" }, "?;");
+        let condition =
+            |sql: &str, schema: &Schema| expression(sql, schema, &step.bindings, Some(&DataType::Boolean)).map(|(sql, _)| text(&sql));
+        for guard in &step.when {
+            if guard.title != guard.sql {
+                self.body += &comment(&format!("When {}", guard.title));
+            }
+            self.attempt("step.when", vec![condition(&guard.sql, &schema)?]);
+        }
+        for action in &step.actions {
+            match action {
+                RowAction::Assign(assignments) => self.assign(&mut schema, assignments, step)?,
+                RowAction::Rename(pairs) => {
+                    for column in &mut schema.columns {
+                        pairs.iter().find(|(old, _)| *old == column.name).into_iter().for_each(|(_, new)| column.name.clone_from(new));
+                    }
+                    let pairs = pairs.iter().map(|(old, new)| Code::tuple(vec![text(old), text(new)]));
+                    self.attempt("step.rename", vec![Code::list(pairs.collect())]);
+                }
+                RowAction::DropColumns(dropped) => {
+                    schema.columns.retain(|column| !dropped.contains(&column.name));
+                    self.attempt("step.drop_columns", vec![texts(dropped)]);
+                }
+                RowAction::KeepColumns(kept) => {
+                    schema.columns = kept.iter().filter_map(|column| schema.get(column)).cloned().collect();
+                    self.attempt("step.keep_columns", vec![texts(schema.names())]);
+                }
+                RowAction::DropWhere(sql) => self.attempt("step.drop_where", vec![condition(sql, &schema)?]),
+                RowAction::KeepWhere(sql) => self.attempt("step.keep_where", vec![condition(sql, &schema)?]),
+            }
+        }
+        for then in &step.then {
+            self.attempt("step.then", vec![text(&then.title), condition(&then.sql, &schema)?]);
+        }
+        self.attempt("step.finish", Vec::new());
+        Ok(View { name, schema })
+    }
+
+    fn assign(&mut self, schema: &mut Schema, assignments: &[(String, String)], step: &RowsNode) -> Expressed<()> {
+        let (before, mut pairs) = (schema.clone(), Vec::new());
+        for (column, sql) in assignments {
+            // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
+            let keeps_type = !step.when.is_empty() || resolve_expr(sql, &before, &step.bindings)?.ty == DataType::Null;
+            let wanted = before.get(column).map(|old| &old.ty).filter(|ty| keeps_type && **ty != DataType::Null);
+            let (sql, ty) = expression(sql, &before, &step.bindings, wanted)?;
+            pairs.push(vec![text(column), text(&sql)]);
+            match schema.columns.iter_mut().find(|old| old.name == *column) {
+                Some(old) => (old.ty, old.nullable) = (ty, true),
+                None => schema.columns.push(Column { name: column.clone(), ty, nullable: true }),
+            }
+        }
+        match pairs.as_slice() {
+            [pair] => self.attempt("step.set", pair.clone()),
+            _ => self.attempt("step.set_together", vec![Code::list(pairs.into_iter().map(Code::tuple).collect())]),
+        }
+        Ok(())
+    }
+
+    fn verdicts(&mut self) -> Expressed<()> {
+        let pipeline = self.pipeline;
+        if !pipeline.quality.is_empty() || !pipeline.asserts.is_empty() {
+            self.section("No output changes unless these hold.");
+        }
+        for quality in &pipeline.quality {
+            for source in
+                pipeline.nodes.iter().filter(|node| quality.of.map_or(matches!(node.kind, NodeKind::Source(_)), |id| id == node.id))
+            {
+                if let Some(limit) = quality.max_invalid {
+                    self.body += &comment(&format!("At most {limit}"));
+                    self.attempt("run.max_invalid", vec![text(&source.name), limit.ppm.to_string().into()]);
+                }
+                if let Some(least) = quality.min_rows {
+                    self.attempt("run.min_rows", vec![text(&source.name), least.to_string().into()]);
+                }
+            }
+        }
+        for assert in &pipeline.asserts {
+            self.at(&assert.origin);
+            let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
+            let count = |(function, view): &(String, String)| {
+                let node = pipeline.nodes.iter().find(|node| node.name == *view).ok_or_else(|| format!("the view `{view}`"))?;
+                sql::name(&format!("{function}({})", self.view(node.id)?.name))
+            };
+            let condition = sql::over(&condition, &counts.iter().map(count).collect::<Expressed<Vec<_>>>()?)?;
+            self.attempt("run.assert", vec![text(&assert.condition.title), text(&condition)]);
+        }
+        Ok(())
+    }
+}

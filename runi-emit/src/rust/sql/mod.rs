@@ -1,0 +1,207 @@
+//! Writes typed expressions as SQL for DataFusion with the corrections of `template/support/sql.rs`. Everything that is not listed is refused.
+//!
+//! Each result can be an operand: operators come with their parentheses.
+
+mod functions;
+mod select;
+
+pub(super) use select::query;
+
+use crate::dialect::second_digits;
+use crate::translate::{bare, constant, is_float, is_nested, parts};
+use crate::{Expressed, quote};
+use runi_engine::sql::resolved::{Scalar, ScalarKind, resolve_expr};
+use runi_model::schema::Schema;
+use runi_model::sql::Bindings;
+use runi_model::types::DataType;
+use sqlparser::keywords::ALL_KEYWORDS;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// Guarded conditions repeat their parts, so nested ones could grow without bounds.
+const MAX_LENGTH: usize = 1 << 20;
+/// Keywords that are common as names of columns, and need no quotes.
+const HARMLESS: [&str; 6] = ["id", "name", "account", "year", "month", "day"];
+
+/// What an expression can read.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    /// The SQL of each column.
+    columns: &'a [String],
+    /// Those of the query around it.
+    outer: &'a [String],
+    /// The name of each view in the `select`, and in the crate.
+    views: &'a [(String, String)],
+    aliases: &'a RefCell<BTreeSet<String>>,
+}
+
+/// An expression over one row, and its type. With `wanted`, its values are cast to this type.
+pub(super) fn expression(sql: &str, schema: &Schema, bindings: &Bindings, wanted: Option<&DataType>) -> Expressed<(String, DataType)> {
+    let mut scalar = resolve_expr(sql, schema, bindings)?;
+    if let Some(ty) = wanted {
+        scalar = Scalar { ty: ty.clone(), can_fail: true, kind: ScalarKind::Cast(Box::new(scalar)) };
+    }
+    Ok((over(&scalar, &schema.names().map(name).collect::<Expressed<Vec<_>>>()?)?, scalar.ty))
+}
+
+pub(super) fn over(scalar: &Scalar, columns: &[String]) -> Expressed<String> {
+    Ok(bare(&Scope { columns, outer: &[], views: &[], aliases: &RefCell::default() }.scalar(scalar)?).to_owned())
+}
+
+/// A name only gets quotes if it needs them.
+pub(super) fn name(name: &str) -> Expressed<String> {
+    if name.is_empty() || quote::one_line(name) != name {
+        return Err(format!("the name {name:?}"));
+    }
+    let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_plain = is_word && (HARMLESS.contains(&name) || !ALL_KEYWORDS.contains(&name.to_ascii_uppercase().as_str()));
+    Ok(if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) })
+}
+
+fn type_name(ty: &DataType) -> Expressed<String> {
+    Ok(match ty {
+        DataType::Boolean => "boolean",
+        DataType::Int8 => "tinyint",
+        DataType::Int16 => "smallint",
+        DataType::Int32 => "int",
+        DataType::Int64 => "bigint",
+        DataType::UInt8 => "tinyint unsigned",
+        DataType::UInt16 => "smallint unsigned",
+        DataType::UInt32 => "int unsigned",
+        DataType::UInt64 => "bigint unsigned",
+        DataType::Float32 => "real",
+        DataType::Float64 => "double",
+        DataType::Decimal { precision, scale: scale @ 0.. } => return Ok(format!("decimal({precision}, {scale})")),
+        DataType::String | DataType::Enum(_) => "varchar",
+        DataType::Date => "date",
+        DataType::Timestamp { unit, zone: None } => return Ok(format!("timestamp({})", second_digits(*unit))),
+        DataType::Timestamp { unit, zone: Some(zone) } if zone == "UTC" => return Ok(format!("timestamptz({})", second_digits(*unit))),
+        _ => return Err(format!("the type `{ty}` in an expression")),
+    }
+    .to_owned())
+}
+
+fn typed(sql: &str, ty: &DataType) -> Expressed<String> {
+    if *ty == DataType::Time {
+        return Ok(format!("arrow_cast({}, 'Time64(Microsecond)')", bare(sql)));
+    }
+    Ok(format!("cast({} as {})", bare(sql), type_name(ty)?))
+}
+
+/// `None` is null.
+pub(super) fn literal(text: Option<&str>, ty: &DataType) -> Expressed<String> {
+    match text {
+        None if *ty == DataType::Null => Ok("null".to_owned()),
+        None => typed("null", ty),
+        Some(text) if ty.is_textual() => Ok(quote::text(text)),
+        Some(text @ ("true" | "false")) if *ty == DataType::Boolean => Ok(text.to_owned()),
+        Some(text) if ty.is_integer() && text.parse::<i128>().is_ok() => {
+            if *ty == DataType::Int64 {
+                Ok(number(text))
+            } else {
+                typed(text, ty)
+            }
+        }
+        Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() => Err(format!("the year of `{text}`")),
+        Some(text) => typed(&quote::text(text), ty),
+    }
+}
+
+fn number(text: &str) -> String {
+    if text.starts_with('-') { format!("({text})") } else { text.to_owned() }
+}
+
+fn is_time(ty: &DataType) -> bool {
+    matches!(ty, DataType::Date | DataType::Timestamp { .. })
+}
+
+impl Scope<'_> {
+    fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
+        let ty = &scalar.ty;
+        super::code::data_type(ty)?;
+        let sql = match &scalar.kind {
+            ScalarKind::Column { depth, index } => [self.columns, self.outer]
+                .get(*depth)
+                .and_then(|columns| columns.get(*index))
+                .cloned()
+                .ok_or("this column of an outer query")?,
+            ScalarKind::Literal(text) => literal(text.as_deref(), ty)?,
+            ScalarKind::Cast(value) => self.cast("", value, ty)?,
+            ScalarKind::TryCast(value) => self.cast("try_", value, ty)?,
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => self.chain(&parts(scalar, op), op)?,
+            ScalarKind::Binary(left, op, right) => self.binary(left, op, right)?,
+            ScalarKind::Call(name, args) => self.call(name, args, ty)?,
+            ScalarKind::Case(arms, otherwise) => {
+                let mut sql = "case".to_owned();
+                for (when, then) in arms {
+                    sql += &format!(" when {} then {}", bare(&self.scalar(when)?), bare(&self.scalar(then)?));
+                }
+                if let Some(otherwise) = otherwise {
+                    sql += &format!(" else {}", bare(&self.scalar(otherwise)?));
+                }
+                sql + " end"
+            }
+            ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
+            ScalarKind::Subquery(query) => self.single_value(query)?,
+            // DataFusion only knows whether a row was found, and not whether the result is null.
+            ScalarKind::Exists(_) | ScalarKind::In(..) => return Err("`exists` or `in (select …)` in this place".to_owned()),
+        };
+        if sql.len() > MAX_LENGTH { Err("an expression of this size".to_owned()) } else { Ok(sql) }
+    }
+
+    fn cast(&self, prefix: &str, value: &Scalar, to: &DataType) -> Expressed<String> {
+        let (sql, from) = (self.scalar(value)?, &value.ty);
+        if from.is_equivalent(to) || from.is_textual() && to.is_textual() {
+            return Ok(sql);
+        }
+        // DataFusion would not read the exponent of a decimal, and has no names for other types.
+        let is_known =
+            !(from.is_textual() && matches!(to, DataType::Decimal { .. }) || is_nested(from) || is_time(to) && from.is_numeric());
+        if !is_known || *to == DataType::Time && !prefix.is_empty() {
+            return Err(format!("a cast from `{from}` to `{to}`"));
+        }
+        Ok(format!("{prefix}{}", typed(&sql, to)?))
+    }
+
+    /// A value that is compared with others. DataFusion has no consistent order for lists and structs.
+    fn compared(&self, scalar: &Scalar) -> Expressed<String> {
+        if is_nested(&scalar.ty) { Err("a comparison of lists or structs".to_owned()) } else { self.scalar(scalar) }
+    }
+
+    /// The right side of a comparison, where an exact number needs no cast.
+    fn operand(&self, scalar: &Scalar) -> Expressed<String> {
+        match (constant(scalar), &scalar.ty) {
+            (Some(text), DataType::Decimal { scale: 1.., .. } | DataType::Int8 | DataType::Int16 | DataType::Int32) => Ok(number(text)),
+            _ => self.scalar(scalar),
+        }
+    }
+
+    /// A key of a sort or of a window. Adding zero makes minus zero equal to zero.
+    fn key(&self, scalar: &Scalar) -> Expressed<String> {
+        let sql = self.compared(scalar)?;
+        Ok(if is_float(&scalar.ty) { format!("({sql} + {})", typed("0", &scalar.ty)?) } else { sql })
+    }
+
+    /// A part that can fail must not be evaluated in rows where an earlier one decides. DataFusion only promises that for `case`.
+    fn chain(&self, parts: &[&Scalar], op: &str) -> Expressed<String> {
+        let texts = parts.iter().map(|part| self.scalar(part)).collect::<Expressed<Vec<_>>>()?;
+        let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
+        let guards = texts.iter().take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
+        let arms: String = guards.map(|sql| format!(" when {sql} is {decides} then {decides}")).collect();
+        Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
+    }
+
+    fn binary(&self, left: &Scalar, op: &str, right: &Scalar) -> Expressed<String> {
+        let right = match op {
+            "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => self.operand(right)?,
+            "+" | "-" | "*" | "/" | "%" if left.ty.is_numeric() && right.ty.is_numeric() => self.scalar(right)?,
+            "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
+                format!("interval {}", quote::text(constant(right).ok_or("an interval that is not a constant")?))
+            }
+            "-" if left.ty == DataType::Date && right.ty == DataType::Date => self.scalar(right)?,
+            "||" | "~" | "!~" | "~*" | "!~*" if left.ty.is_textual() && right.ty.is_textual() => self.scalar(right)?,
+            _ => return Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
+        };
+        Ok(format!("({} {op} {right})", self.compared(left)?))
+    }
+}

@@ -1,0 +1,313 @@
+//! Writes `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
+
+use super::functions::direction;
+use super::{Scope, name, parts, typed};
+use crate::Expressed;
+use crate::quote::indented;
+use crate::translate::bare;
+use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
+use runi_model::types::DataType;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// The clauses in the order in which they apply.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Clause {
+    #[default]
+    Table,
+    Join,
+    Where,
+    Group,
+    Having,
+    Window,
+    Columns,
+    Distinct,
+    Order,
+    Limit,
+}
+
+#[derive(Default)]
+struct Select {
+    /// The last clause that it has.
+    last: Clause,
+    columns: Vec<String>,
+    distinct: bool,
+    /// The tables, and all later clauses. Empty for one row without columns.
+    from: String,
+}
+
+impl Select {
+    fn sql(&self, names: &[String]) -> Expressed<String> {
+        let item = |(sql, own): (&String, &String)| {
+            let own = name(own)?;
+            let is_column =
+                sql.strip_suffix(&format!(".{own}")).is_some_and(|table| table.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
+            Ok(if is_column { sql.clone() } else { format!("{} as {own}", bare(sql)) })
+        };
+        let items = self.columns.iter().zip(names).map(item).collect::<Expressed<Vec<_>>>()?;
+        let items = if items.is_empty() { "1".to_owned() } else { items.join(",\n") };
+        let from = if self.from.is_empty() { String::new() } else { format!("\nfrom {}", self.from) };
+        Ok(format!("select{}\n{}{from}", if self.distinct { " distinct" } else { "" }, indented(&items)))
+    }
+
+    fn with(self, last: Clause, clause: &str) -> Self {
+        Self { last, from: self.from + clause, ..self }
+    }
+}
+
+/// The `select` whose columns have these names. `views` has the name of each view in the `select`, and in the crate.
+pub(crate) fn query(relation: &Relation, names: &[String], views: &[(String, String)]) -> Expressed<String> {
+    // In a sub-query, DataFusion would take the alias of an outer table for a column with the same name.
+    let columns = inputs(relation).into_iter().flat_map(|input| &input.columns).map(|(name, _)| name.clone());
+    Scope { columns: &[], outer: &[], views, aliases: &RefCell::new(columns.collect()) }.select(relation)?.sql(names)
+}
+
+/// Adds a number to a name if it is taken.
+fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
+    let numbered = (2..).map(|number| format!("{name}_{number}"));
+    std::iter::once(name.to_owned()).chain(numbered).find(|name| taken.insert(name.clone())).unwrap_or_default()
+}
+
+/// DataFusion names a computed column after its expression, which is hard to read.
+fn unique_names(relation: &Relation) -> Vec<String> {
+    let mut taken = BTreeSet::new();
+    let is_word = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    relation.columns.iter().map(|(name, _)| unique(if is_word(name) { name } else { "computed" }, &mut taken)).collect()
+}
+
+/// A relation and all below it, also those in the sub-queries of its conditions.
+fn inputs(relation: &Relation) -> Vec<&Relation> {
+    fn subqueries(condition: &Scalar) -> Vec<&Relation> {
+        match &condition.kind {
+            ScalarKind::Exists(query) | ScalarKind::In(_, query) => vec![query],
+            ScalarKind::Binary(left, _, right) => [subqueries(left), subqueries(right)].concat(),
+            ScalarKind::Call(_, args) => args.iter().flat_map(subqueries).collect(),
+            _ => Vec::new(),
+        }
+    }
+    let below: Vec<&Relation> = match &relation.kind {
+        RelationKind::View(_) | RelationKind::Values(_) => Vec::new(),
+        RelationKind::Filter(input, condition) => std::iter::once(&**input).chain(subqueries(condition)).collect(),
+        RelationKind::Alias(input, _)
+        | RelationKind::Project(input, _)
+        | RelationKind::Group(input, ..)
+        | RelationKind::Window(input, _)
+        | RelationKind::Sort(input, _)
+        | RelationKind::Limit(input, ..)
+        | RelationKind::Distinct(input) => vec![&**input],
+        RelationKind::Join(left, _, right, _) => vec![&**left, &**right],
+        RelationKind::UnionAll(parts) => parts.iter().collect(),
+    };
+    std::iter::once(relation).chain(below.into_iter().flat_map(inputs)).collect()
+}
+
+/// DataFusion believes that such a column is still constant after an outer join has added nulls, and does not sort by it.
+fn has_constant(relation: &Relation) -> bool {
+    let is_literal = |value: &Scalar| matches!(value.kind, ScalarKind::Literal(_));
+    inputs(relation).iter().any(|input| match &input.kind {
+        RelationKind::Values(_) => true,
+        RelationKind::Project(_, values) => values.iter().any(is_literal),
+        RelationKind::Filter(_, condition) => parts(condition, "and")
+            .iter()
+            .any(|part| matches!(&part.kind, ScalarKind::Binary(left, op, right) if op == "=" && (is_literal(left) || is_literal(right)))),
+        _ => false,
+    })
+}
+
+fn has_one_row(relation: &Relation) -> bool {
+    match &relation.kind {
+        RelationKind::Project(input, _) | RelationKind::Alias(input, _) => has_one_row(input),
+        RelationKind::Group(_, keys, _) => keys.is_empty(),
+        _ => false,
+    }
+}
+
+impl Scope<'_> {
+    fn subquery(&self, relation: &Relation, outer: &[String]) -> Expressed<String> {
+        // DataFusion makes a join of it, which is wrong if it also groups or counts the rows.
+        let counts = |input: &&Relation| matches!(input.kind, RelationKind::Group(..) | RelationKind::Window(..) | RelationKind::Limit(..));
+        let outer = if inputs(relation).iter().any(counts) { &[] } else { outer };
+        Ok(format!("({})", Scope { outer, ..*self }.select(relation)?.sql(&unique_names(relation))?.replace('\n', "\n    ")))
+    }
+
+    /// A sub-query as a value. It cannot read the outer row.
+    pub(super) fn single_value(&self, relation: &Relation) -> Expressed<String> {
+        if has_one_row(relation) {
+            self.subquery(relation, &[])
+        } else {
+            Err("a sub-query as a value, unless it is an aggregate".to_owned())
+        }
+    }
+
+    /// Each alias occurs once in a statement, so that none hides another.
+    fn table(&self, sql: &str, alias: &str, names: &[String]) -> Expressed<Select> {
+        let alias = name(&unique(alias, &mut self.aliases.borrow_mut()))?;
+        let columns = names.iter().map(|own| Ok(format!("{alias}.{}", name(own)?))).collect::<Expressed<_>>()?;
+        Ok(Select { columns, from: if sql == alias { alias } else { format!("{sql} as {alias}") }, ..Select::default() })
+    }
+
+    fn nested(&self, select: &Select, relation: &Relation, alias: &str) -> Expressed<Select> {
+        let names = unique_names(relation);
+        self.table(&format!("(\n{}\n)", indented(&select.sql(&names)?)), alias, &names)
+    }
+
+    /// A `select` with a table, and without clauses after `last`.
+    fn up_to(&self, relation: &Relation, last: Clause) -> Expressed<Select> {
+        let select = self.select(relation)?;
+        if select.last > last || select.from.is_empty() { self.nested(&select, relation, "sub") } else { Ok(select) }
+    }
+
+    fn view(&self, relation: &Relation, called: &str, alias: &str) -> Expressed<Select> {
+        let (_, view) = self.views.iter().find(|(known, _)| known == called).ok_or_else(|| format!("the view `{called}`"))?;
+        self.table(&name(view)?, alias, &relation.columns.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>())
+    }
+
+    fn values(&self, columns: &[String], scalars: &[Scalar]) -> Expressed<Vec<String>> {
+        scalars.iter().map(|scalar| Scope { columns, ..*self }.scalar(scalar)).collect()
+    }
+
+    /// Only rows for which all conditions are true remain, so a null in a sub-query does no harm.
+    fn conditions(&self, columns: &[String], conditions: &[Scalar]) -> Expressed<String> {
+        let (scope, mut all, mut others) = (Scope { columns, ..*self }, Vec::new(), Vec::new());
+        for part in conditions.iter().flat_map(|condition| parts(condition, "and")) {
+            match &part.kind {
+                ScalarKind::Exists(query) => all.push(format!("(exists {})", self.subquery(query, columns)?)),
+                ScalarKind::In(value, query) => all.push(format!("({} in {})", scope.compared(value)?, self.subquery(query, columns)?)),
+                ScalarKind::Call(not, args) if not == "not" && matches!(args.as_slice(), [Scalar { kind: ScalarKind::Exists(_), .. }]) => {
+                    all.push(format!("(not {})", self.conditions(columns, args)?));
+                }
+                _ => others.push(part),
+            }
+        }
+        // On their own, DataFusion can use the parts that cannot fail to join.
+        others.sort_by_key(|part| part.can_fail);
+        for part in others.iter().filter(|part| !part.can_fail) {
+            all.push(scope.scalar(part)?);
+        }
+        match others.as_slice() {
+            [only] if only.can_fail => all.push(scope.scalar(only)?),
+            [.., last] if last.can_fail => all.push(scope.chain(&others, "and")?),
+            _ => {}
+        }
+        Ok(match all.as_slice() {
+            [] => "true".to_owned(),
+            [only] => bare(only).to_owned(),
+            _ => all.join(" and "),
+        })
+    }
+
+    fn select(&self, relation: &Relation) -> Expressed<Select> {
+        Ok(match &relation.kind {
+            RelationKind::View(name) => self.view(relation, name, name)?,
+            RelationKind::Alias(input, alias) => match &input.kind {
+                RelationKind::View(name) => self.view(input, name, alias)?,
+                _ => self.nested(&self.select(input)?, relation, alias)?,
+            },
+            RelationKind::Values(_) if relation.columns.is_empty() => Select::default(),
+            RelationKind::Values(rows) => {
+                let rows = rows.iter().map(|row| Ok(Select { columns: self.values(&[], row)?, ..Select::default() }));
+                self.union(&rows.collect::<Expressed<Vec<_>>>()?, relation)?
+            }
+            RelationKind::UnionAll(parts) => {
+                self.union(&parts.iter().map(|part| self.select(part)).collect::<Expressed<Vec<_>>>()?, relation)?
+            }
+            RelationKind::Project(input, values) => {
+                let select = if input.columns.is_empty() { self.select(input)? } else { self.up_to(input, Clause::Window)? };
+                Select { columns: self.values(&select.columns, values)?, last: Clause::Columns, ..select }
+            }
+            RelationKind::Filter(input, condition) => {
+                let mut select = self.up_to(input, Clause::Group)?;
+                if select.last == Clause::Where {
+                    select = self.nested(&select, input, "sub")?;
+                }
+                let (last, word) = if select.last == Clause::Group { (Clause::Having, "having") } else { (Clause::Where, "where") };
+                let clause = format!("\n{word} {}", self.conditions(&select.columns, std::slice::from_ref(condition))?);
+                select.with(last, &clause)
+            }
+            RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
+            RelationKind::Window(input, functions) => {
+                let mut select = self.up_to(input, Clause::Having)?;
+                let added = self.values(&select.columns, functions)?;
+                select.columns.extend(added);
+                select.with(Clause::Window, "")
+            }
+            RelationKind::Join(left, kind, right, conditions) => self.join(left, *kind, right, conditions)?,
+            RelationKind::Distinct(input) => Select { last: Clause::Distinct, distinct: true, ..self.up_to(input, Clause::Columns)? },
+            RelationKind::Sort(input, keys) => self.sort(input, keys)?,
+            // DataFusion would drop the order below it.
+            RelationKind::Limit(_, 1.., None) => return Err("`offset` without `limit`".to_owned()),
+            RelationKind::Limit(input, skip, fetch) => {
+                let fetch = fetch.map(|fetch| format!("\nlimit {fetch}")).unwrap_or_default();
+                let skip = if *skip > 0 { format!("\noffset {skip}") } else { String::new() };
+                self.up_to(input, Clause::Order)?.with(Clause::Limit, &(fetch + &skip))
+            }
+        })
+    }
+
+    fn group(&self, input: &Relation, keys: &[Scalar], aggregates: &[Scalar]) -> Expressed<Select> {
+        let is_ordered = |value: &&Scalar| matches!(&value.kind, ScalarKind::Aggregate(call) if !call.order.is_empty());
+        if aggregates.iter().filter(is_ordered).count() > 1 {
+            return Err("several aggregates with `order by`".to_owned());
+        }
+        let select = self.up_to(input, Clause::Where)?;
+        let scope = Scope { columns: &select.columns, ..*self };
+        // A number would be the position of a column.
+        let key = |key: &Scalar| match key.kind {
+            ScalarKind::Literal(_) if key.ty == DataType::Int64 => typed(&scope.scalar(key)?, &key.ty),
+            _ => scope.scalar(key),
+        };
+        let mut columns = keys.iter().map(key).collect::<Expressed<Vec<_>>>()?;
+        let clause = if columns.is_empty() { String::new() } else { format!("\ngroup by {}", columns.join(", ")) };
+        columns.extend(self.values(&select.columns, aggregates)?);
+        Ok(Select { columns, ..select }.with(Clause::Group, &clause))
+    }
+
+    /// Positions are safe from columns of the result that have the same name as one of the input.
+    fn sort(&self, input: &Relation, keys: &[SortKey]) -> Expressed<Select> {
+        let position = |(at, key): (usize, &SortKey)| match key.value.kind {
+            ScalarKind::Column { depth: 0, index } if at + 1 == keys.len() || !super::is_float(&key.value.ty) => {
+                Some(format!("{}{}", index + 1, direction(key)))
+            }
+            _ => None,
+        };
+        let (select, keys) = match keys.iter().enumerate().map(position).collect::<Option<Vec<_>>>() {
+            Some(positions) => (self.up_to(input, Clause::Distinct)?, positions.join(", ")),
+            None if keys.iter().any(|key| matches!(key.value.kind, ScalarKind::Literal(_))) => {
+                return Err("a constant in `order by`".to_owned());
+            }
+            None => {
+                let select = self.up_to(input, Clause::Table)?;
+                let keys = Scope { columns: &select.columns, ..*self }.sort_keys(keys)?;
+                (select, keys)
+            }
+        };
+        Ok(select.with(Clause::Order, &format!("\norder by {keys}")))
+    }
+
+    fn union(&self, parts: &[Select], relation: &Relation) -> Expressed<Select> {
+        let names = unique_names(relation);
+        let parts = parts.iter().map(|part| Ok(format!("({})", part.sql(&names)?))).collect::<Expressed<Vec<_>>>()?;
+        self.table(&format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))), "sub", &names)
+    }
+
+    fn join(&self, left: &Relation, kind: JoinKind, right: &Relation, conditions: &[Scalar]) -> Expressed<Select> {
+        if matches!(kind, JoinKind::Left | JoinKind::Full) && has_constant(right)
+            || matches!(kind, JoinKind::Right | JoinKind::Full) && has_constant(left)
+        {
+            return Err("an outer join with a sub-query that has a constant column; make it a step of its own".to_owned());
+        }
+        let (left, right) = (self.up_to(left, Clause::Join)?, self.up_to(right, Clause::Table)?);
+        let both = [left.columns.as_slice(), &right.columns].concat();
+        let on = format!(" on {}", self.conditions(&both, conditions)?);
+        let (word, on, columns) = match kind {
+            JoinKind::Inner if conditions.is_empty() => ("cross ", String::new(), both),
+            JoinKind::Inner => ("", on, both),
+            JoinKind::Left => ("left ", on, both),
+            JoinKind::Right => ("right ", on, both),
+            JoinKind::Full => ("full ", on, both),
+            JoinKind::Semi => ("left semi ", on, left.columns.clone()),
+            JoinKind::Anti => ("left anti ", on, left.columns.clone()),
+        };
+        Ok(Select { columns, ..left }.with(Clause::Join, &format!("\n{word}join {}{on}", right.from)))
+    }
+}
