@@ -3,10 +3,13 @@
 use crate::capture::{CaptureError, Inputs, capture};
 use crate::properties::{self, Intent, Settings};
 use crate::report::Outcome;
+use crate::synth::SynthError;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::Examples;
-use runi_model::ir::{GoldenNode, Pipeline};
+use runi_lang::check::ContractEntry;
+use runi_model::ir::{ContractBinding, GoldenNode, NodeKind, Pipeline};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Case {
@@ -18,8 +21,8 @@ pub struct Case {
 
 #[derive(Debug)]
 pub(crate) enum Expected {
-    /// With the root of the workspace.
-    Golden(GoldenNode, PathBuf),
+    /// With the root of the workspace, and the synthetic rows that are made to be set aside.
+    Golden(GoldenNode, PathBuf, synthetic::Rejected),
     Rejected(synthetic::Rejected),
     Tables(Examples),
     /// The properties make their own inputs.
@@ -37,7 +40,14 @@ impl Case {
             })
         };
         let outcome = match &self.expected {
-            Expected::Golden(golden, root) => captured().and_then(|captured| golden::judge(golden, &captured, root)),
+            Expected::Golden(golden, root, planned) => captured().and_then(|captured| {
+                let mut outcome = golden::judge(golden, &captured, root)?;
+                if let Outcome::Failed { differences, quarantined } = &mut outcome {
+                    quarantined.retain(|row| !synthetic::is_planned(planned, row));
+                    differences.iter_mut().for_each(|(_, diff)| diff.is_synthetic = self.is_synthetic());
+                }
+                Ok(outcome)
+            }),
             Expected::Rejected(rows) => captured().and_then(|captured| synthetic::judge(rows, &captured)),
             Expected::Tables(example) => captured().and_then(|captured| example::judge(example, &captured)),
             Expected::Properties(intent, settings) => properties::check(pipeline, intent, *settings),
@@ -45,11 +55,42 @@ impl Case {
         outcome.unwrap_or_else(|message| Outcome::Broken { message })
     }
 
+    /// As [`Self::run`], but generated rows and the cells that an example omits follow the contracts of the mutant, as they would after an
+    /// edit by hand. `contracts` are those of the workspace.
+    pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> Outcome {
+        let changed: Vec<&Arc<ContractBinding>> =
+            bindings(mutant).zip(bindings(&self.pipeline)).filter(|(new, old)| new != old).map(|(new, _)| new).collect();
+        let case = match &self.expected {
+            _ if changed.is_empty() => return self.run(mutant),
+            Expected::Tables(example) => example::scenario_case(mutant, example),
+            Expected::Golden(golden, root, _) => {
+                let Some(synthetic) = mutant.synthetic_for(golden) else { return self.run(mutant) };
+                let mutated = |entry: &ContractEntry| {
+                    let binding = changed.iter().copied().find(|new| new.contract.name == entry.binding.contract.name);
+                    ContractEntry { binding: Arc::clone(binding.unwrap_or(&entry.binding)), path: Arc::clone(&entry.path) }
+                };
+                match synthetic::generate(mutant, synthetic, &contracts.iter().map(mutated).collect::<Vec<_>>()) {
+                    Ok(generated) => golden::case(mutant, golden, Some(generated), root),
+                    Err(SynthError::Engine(error)) => Err(format!("{}: {error}", error.code())),
+                    Err(SynthError::Contract(problem)) => Err(format!("{}: {}", problem.code, problem.message)),
+                }
+            }
+            Expected::Rejected(_) | Expected::Properties(..) => return self.run(mutant),
+        };
+        case.map_or_else(|message| Outcome::Broken { message }, |case| case.run(mutant))
+    }
+
     fn is_synthetic(&self) -> bool {
         match &self.expected {
-            Expected::Golden(golden, _) => self.pipeline.synthetic_for(golden).is_some(),
+            Expected::Golden(golden, ..) => self.pipeline.synthetic_for(golden).is_some(),
             Expected::Rejected(_) | Expected::Properties(..) => true,
             Expected::Tables(_) => false,
         }
     }
+}
+
+/// The contracts of the sources, the steps and the sinks.
+fn bindings(pipeline: &Pipeline) -> impl Iterator<Item = &Arc<ContractBinding>> {
+    let nodes = pipeline.nodes.iter().map(|node| if let NodeKind::Source(source) = &node.kind { &source.contract } else { &node.contract });
+    nodes.chain(pipeline.sinks.iter().map(|sink| &sink.contract)).flatten()
 }

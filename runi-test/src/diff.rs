@@ -59,6 +59,9 @@ pub struct TableDiff {
     pub unchanged: usize,
     /// The columns of the changed cells, the most frequent one first.
     pub by_column: Vec<ChangedColumn>,
+    /// Whether the input was generated.
+    #[serde(skip)]
+    pub(crate) is_synthetic: bool,
     /// The output that a golden was compared with. An update writes it, because another run could have other rows.
     #[serde(skip)]
     pub(crate) output: Option<Table>,

@@ -75,6 +75,8 @@ impl Suite<'_> {
                 Definition::ScenarioExample(pipeline, example) => json!([scenario(pipeline)?, part(&text, example.range)?]),
                 Definition::StepExample(step, example) => json!([self.step(step, &text)?, part(&text, example.range)?]),
                 Definition::Synthetic(pipeline, synthetic) => json!([scenario(pipeline)?, generated(pipeline, synthetic)]),
+                // Their rows depend only on the settings and on the scenario, which has the contracts of its sources. They follow no
+                // reference to another contract.
                 Definition::Properties(pipeline, settings) => json!([scenario(pipeline)?, Intent::of(self, pipeline), settings]),
                 Definition::Golden(pipeline, golden) => {
                     let data = |path: &str| files.entry(path.to_owned()).or_insert_with(|| self.data(path)).clone();

@@ -13,10 +13,10 @@ use crate::capture::{Captured, Inputs};
 use crate::case::{Case, Expected};
 use crate::diff::{Scope, TableDiff, canonical_texts, compare_in_mode};
 use crate::report::{Outcome, row_text};
+use crate::synthetic::Rejected;
 use crate::table::{Row, Table, TableError};
 use arrow::datatypes::SchemaRef;
 use output::{Output, output};
-use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, NodeKind, Pipeline, SinkNode};
 use runi_model::text::plural;
@@ -26,11 +26,9 @@ use std::path::Path;
 const UPDATE: &str = "if the output is right, run `runi test --update`";
 const CORRECT: &str = "correct the file, or run `runi test --update`";
 
-pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, workspace: &Workspace, root: &Path) -> Result<Case, String> {
-    let mut inputs = match pipeline.synthetic_for(golden) {
-        Some(synthetic) => crate::synthetic::inputs(pipeline, synthetic, workspace)?.0,
-        None => Inputs::in_workspace(root),
-    };
+/// `generated` are the rows of `@synthetic`, if the golden reads them.
+pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, generated: Option<(Inputs, Rejected)>, root: &Path) -> Result<Case, String> {
+    let (mut inputs, planned) = generated.unwrap_or_else(|| (Inputs::in_workspace(root), Rejected::new()));
     for (view, path) in &golden.inputs {
         let declared = pipeline.nodes.iter().find(|node| node.name == *view).and_then(|node| match &node.kind {
             NodeKind::Source(source) => Some(&source.location),
@@ -41,12 +39,12 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, workspace: &Workspa
     if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
         inputs.before = Some(Before::read(root, path, sink)?);
     }
-    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone(), root.to_owned()) })
+    Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Golden(golden.clone(), root.to_owned(), planned) })
 }
 
 /// Compares an output with its golden.
 pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Result<Outcome, String> {
-    let Output { rows, key, left_out } = output(golden, captured)?;
+    let Output { rows, mut key, left_out } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
     let actual = || Table::from_batches(&schema, &batches);
     if !golden.mode.key.is_empty()
@@ -82,6 +80,11 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Re
             problem = Some(Problem::new(&EMPTY, path, None, message, UPDATE));
         }
         expected.columns = schema.fields().iter().map(|field| field.name().clone()).collect();
+    }
+    // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
+    let place = ["stage", "row"].map(str::to_owned);
+    if key.is_empty() && captured.quarantines.contains(&golden.sink) && repeated_key(&actual()?, &schema, &place)?.is_none() {
+        key = place.into();
     }
     let mut diff = compare_in_mode(&expected, &schema, &batches, Scope::All, &GoldenMode { key, ..golden.mode.clone() })?;
     diff.missing_columns.retain(|name| !left_out.contains(name));

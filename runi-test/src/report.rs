@@ -42,7 +42,7 @@ pub enum Outcome {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         quarantined: Vec<QuarantinedRow>,
     },
-    /// All properties of a scenario hold. The notes say what was accepted or not checked.
+    /// All properties of a scenario hold, or the test of `@synthetic` passes. The notes say what was accepted or not checked.
     #[serde(rename = "passed")]
     Held {
         notes: Vec<String>,
@@ -198,7 +198,7 @@ fn headline(diff: &TableDiff) -> String {
     format!("{} {what}{others}{key}", plural(count as u64, "row"))
 }
 
-/// The differences of columns and types.
+/// The differences of columns and types, and where the input comes from.
 fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
     let missing = diff.missing_columns.iter().map(|column| format!("missing column `{column}`"));
     let extra = diff.extra_columns.iter().zip(&diff.samples).map(|(column, values)| {
@@ -209,7 +209,9 @@ fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
     let invalid = |InvalidCell { row, column, text, ty }: &InvalidCell| {
         format!("row {row}, `{column}`: expected {}, which is not a valid {ty}", quoted(Some(text.as_str())))
     };
-    missing.chain(extra).chain(diff.unreadable.iter().take(shown).map(invalid)).collect()
+    let input = (diff.is_synthetic && diff.problem.is_none())
+        .then(|| "the input comes from `@synthetic`, so it changes with the contracts".to_owned());
+    missing.chain(extra).chain(diff.unreadable.iter().take(shown).map(invalid)).chain(input).collect()
 }
 
 fn hidden_rows(diff: &TableDiff, shown: usize) -> usize {

@@ -1,9 +1,9 @@
 //! Runs tests in parallel, and repeats them to find flakes.
 
 use crate::case::Case;
-use crate::parallel;
 use crate::report::{Outcome, TestResult};
-use crate::suite::{Suite, Test};
+use crate::suite::{Definition, Suite, Test};
+use crate::{parallel, synthetic};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -59,10 +59,20 @@ impl Suite<'_> {
     pub fn run_all(&self, tests: &[Test<'_>], repeat: Repeat) -> Vec<TestRuns> {
         // The workspace belongs to this thread.
         let cases = tests.iter().map(|test| (test, self.case(test)));
-        parallel::map(cases, |(test, case)| match case {
+        let mut all: Vec<TestRuns> = parallel::map(cases, |(test, case)| match case {
             Ok(case) => run(test, &case, repeat),
             Err(message) => TestRuns::once(test.result(Outcome::Broken { message }), Duration::ZERO),
-        })
+        });
+        // Properties run without the workspace, so they do not know where a contract is written.
+        for (test, runs) in tests.iter().zip(&mut all) {
+            if let (Definition::Properties(pipeline, _), Outcome::Broken { message }) = (&test.definition, &mut runs.result.outcome)
+                && let Some(placed) = synthetic::obstacle(pipeline, self.workspace)
+                && placed.split(':').next() == message.split(':').next()
+            {
+                *message = placed;
+            }
+        }
+        all
     }
 }
 

@@ -191,7 +191,10 @@ impl<'a> Suite<'a> {
     /// The message says why the test cannot run.
     pub fn case(&self, test: &Test<'_>) -> Result<Case, String> {
         match &test.definition {
-            Definition::Golden(pipeline, golden) => golden::case(pipeline, golden, self.workspace, self.root),
+            Definition::Golden(pipeline, golden) => {
+                let generated = pipeline.synthetic_for(golden).map(|synthetic| synthetic::inputs(pipeline, synthetic, self.workspace));
+                golden::case(pipeline, golden, generated.transpose()?, self.root)
+            }
             Definition::Synthetic(pipeline, synthetic) => {
                 let (inputs, rejected) = synthetic::inputs(pipeline, synthetic, self.workspace)?;
                 Ok(Case { pipeline: (*pipeline).clone(), inputs, expected: Expected::Rejected(rejected) })

@@ -2,7 +2,7 @@
 
 use crate::capture::{Captured, INVALID, Inputs};
 use crate::diff::{Scope, compare};
-use crate::report::Outcome;
+use crate::report::{Outcome, QuarantinedRow};
 use crate::synth::{Generator, Options, SynthError, Violation, Violations};
 use crate::table::Table;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, UInt64Array};
@@ -18,6 +18,7 @@ use runi_model::contract::{Contract, OnFail};
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
 use runi_model::ir::{Format, Location, NodeKind, Pipeline, SyntheticNode};
+use runi_model::record::StageRecord;
 use runi_model::sql::Bindings;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -48,16 +49,24 @@ fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
 /// # Errors
 /// The message says why a contract has no rows.
 pub(crate) fn inputs(pipeline: &Pipeline, synthetic: &SyntheticNode, workspace: &Workspace) -> Result<(Inputs, Rejected), String> {
-    let (contracts, mut options) = (workspace.contracts(), Options::new(synthetic.rows, synthetic.seed));
+    generate(pipeline, synthetic, &workspace.contracts()).map_err(|error| shown(error, workspace))
+}
+
+/// As [`inputs`], from these contracts.
+pub(crate) fn generate(
+    pipeline: &Pipeline,
+    synthetic: &SyntheticNode,
+    contracts: &[ContractEntry],
+) -> Result<(Inputs, Rejected), SynthError> {
+    let mut options = Options::new(synthetic.rows, synthetic.seed);
     options.rows_of = sources(pipeline).map(|(_, contract)| (contract.name.clone(), synthetic.rows)).collect();
-    let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
+    let mut inputs = Inputs::temporary()?;
     // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
     loop {
         let (before, mut rejected) = (options.rows_of.clone(), Rejected::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
             let file = format!("synthetic-{at}.arrow");
-            let (valid, violations) =
-                write(contract, &contracts, &options, &inputs.root.join(&file)).map_err(|error| shown(error, workspace))?;
+            let (valid, violations) = write(contract, contracts, &options, &inputs.root.join(&file))?;
             options.rows_of.insert(contract.name.clone(), valid);
             inputs.locations.insert(name.clone(), Location::new(file, Format::Arrow));
             rejected.push((name.clone(), violations));
@@ -66,6 +75,14 @@ pub(crate) fn inputs(pipeline: &Pipeline, synthetic: &SyntheticNode, workspace: 
             return Ok((inputs, rejected));
         }
     }
+}
+
+/// Why the contract of a source has not even one row, with the place of the reason.
+pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
+    let (contracts, options) = (workspace.contracts(), Options::new(1, 0));
+    let error = sources(pipeline)
+        .find_map(|(_, contract)| Generator::new(&contract.name, &contracts, &options).and_then(|rows| rows.batch(0..1)).err());
+    error.map(|error| shown(error, workspace))
 }
 
 fn shown(error: SynthError, workspace: &Workspace) -> String {
@@ -171,11 +188,28 @@ pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome,
     ])
     .map_err(|error| error.to_string())?;
     let diff = compare(&expected, &actual.schema(), &[actual], Scope::All)?;
-    Ok(if diff.is_empty() {
-        Outcome::Passed
-    } else {
-        Outcome::Failed { differences: vec![(INVALID.to_owned(), diff)], quarantined: Vec::new() }
+    if !diff.is_empty() {
+        return Ok(Outcome::Failed { differences: vec![(INVALID.to_owned(), diff)], quarantined: Vec::new() });
+    }
+    let notes: Vec<String> = captured.record.stages.iter().filter_map(|stage| dead_end(stage, captured)).collect();
+    Ok(if notes.is_empty() { Outcome::Passed } else { Outcome::Held { notes } })
+}
+
+/// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because real rows may get further.
+fn dead_end(stage: &StageRecord, captured: &Captured) -> Option<String> {
+    if stage.rows_in == 0 {
+        let sink = stage.name.strip_prefix("sink:").filter(|sink| !captured.quarantines.contains(*sink))?;
+        return Some(format!("no synthetic row has reached `{sink}`"));
+    }
+    (stage.quarantined == stage.rows_in).then(|| {
+        let first = captured.quarantined().into_iter().find(|row| row.stage == stage.name);
+        format!("`{}` has set all of its rows aside{}", stage.name, first.map(|row| format!(", such as {row}")).unwrap_or_default())
     })
+}
+
+/// Whether the row was made to be set aside.
+pub(crate) fn is_planned(rejected: &Rejected, row: &QuarantinedRow) -> bool {
+    rejected.iter().any(|(source, violations)| *source == row.stage && violations.iter().any(|violation| Some(violation.row) == row.row))
 }
 
 /// Everything that decides the rows: the tag, the contracts that references lead to, and the references that lead to any of them.

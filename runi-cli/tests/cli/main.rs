@@ -63,6 +63,7 @@ mod strangers;
 mod support;
 mod synth;
 mod synthetic;
+mod synthetic_verdicts;
 mod tables;
 mod telemetry;
 mod tests_in_ci;

@@ -28,7 +28,7 @@ impl Coverage {
                     style { (PreEscaped(STYLE)) }
                 }
                 body {
-                    h1 { (title) ": " (self.share(None).to_string()) }
+                    h1 { (title) ": " (self.summary()) }
                     table { @for (kind, share) in self.kinds() { tr { th scope="row" { (kind.as_str()) } (cells(share)) } } }
                     table {
                         @for (number, (path, items)) in self.files().enumerate() {

@@ -9,6 +9,7 @@ mod html;
 mod plan;
 mod real_rows;
 mod render;
+mod sight;
 
 use crate::capture::capture;
 use crate::case::Case;
@@ -18,6 +19,7 @@ use plan::Plan;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
 use serde::Serialize;
+use sight::Sight;
 use std::collections::BTreeMap;
 
 /// What has to happen so that an item is covered.
@@ -106,7 +108,7 @@ impl Share {
     }
 }
 
-/// A test that has passed, but does not count.
+/// A test that has passed, but does not count, or only for some kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Uncounted {
     pub test: String,
@@ -120,6 +122,15 @@ pub struct Coverage {
     /// Branches whose rows cannot be counted. They are no part of any share.
     pub unmeasured: Vec<Item>,
     pub uncounted: Vec<Uncounted>,
+    /// `None` if all selected tests have run.
+    pub partial: Option<Partial>,
+}
+
+/// How many of the selected tests have run. The others may cover more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Partial {
+    pub ran: usize,
+    pub tests: usize,
 }
 
 impl Coverage {
@@ -145,10 +156,11 @@ impl Coverage {
                     "it reads the real rows of `{source}`, and counts would tell about their sensitive values; give it a file of its own"
                 ));
             }
-            let plan = match &test.definition {
+            let mut plan = match &test.definition {
                 Definition::StepExample(step, _) => Plan::of_step(suite, &test.path, step, Some(&case.pipeline)),
                 _ => Plan::of_scenario(suite, &lookup, &case.pipeline),
             };
+            plan.counters.retain(|(item, counter)| Sight::of(&test.definition).covers(&case.pipeline, item, counter));
             Ok((case, plan))
         });
         let counted = parallel::map(jobs, |job: Result<(Case, Plan), String>| job.and_then(|(case, plan)| count(&case, plan)));
@@ -159,7 +171,12 @@ impl Coverage {
         for (test, counted) in tests.iter().zip(counted) {
             match counted {
                 Err(reason) => coverage.uncounted.push(Uncounted { test: test.name.clone(), reason }),
-                Ok(counts) => counts.into_iter().for_each(|(item, rows)| found.entry(item).or_default().add(rows)),
+                Ok(counts) => {
+                    counts.into_iter().for_each(|(item, rows)| found.entry(item).or_default().add(rows));
+                    coverage
+                        .uncounted
+                        .extend(Sight::of(&test.definition).limit().map(|reason| Uncounted { test: test.name.clone(), reason }));
+                }
             }
         }
         // The authors of a package test it.

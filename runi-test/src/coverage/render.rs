@@ -1,7 +1,8 @@
 //! Coverage as text, as JSON and as LCOV.
 
-use super::{Coverage, Item, Kind, Share};
+use super::{Coverage, Item, Kind, Partial, Share};
 use runi_model::diagnostic::render::repository_path;
+use runi_model::text::plural;
 use serde_json::{Map, Value, json};
 use std::fmt::{self, Write as _};
 
@@ -38,12 +39,23 @@ fn one_line(text: &str) -> String {
 }
 
 impl Coverage {
+    /// The share of all items, and whether tests were left out.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let partial = self.partial.map(|Partial { ran, tests }| format!(", partial: {ran} of {}", plural(tests as u64, "test")));
+        format!("{}{}", self.share(None), partial.unwrap_or_default())
+    }
+
     /// What is not covered, and then the share of each file and each kind.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut out = String::new();
+        if self.partial.is_some() {
+            let _ = writeln!(out, "{:>10} some tests did not run, and they may cover what is unreached here", "partial");
+        }
+        let label = if self.partial.is_some() { "unreached" } else { "uncovered" };
         for item in self.uncovered() {
-            let _ = writeln!(out, "{:>10} {}:{}: no row {}", "uncovered", item.path, item.line, item.event());
+            let _ = writeln!(out, "{label:>10} {}:{}: no row {}", item.path, item.line, item.event());
         }
         for item in &self.unmeasured {
             let _ = writeln!(out, "{:>10} {}:{}: it is unknown whether a row {}", "unmeasured", item.path, item.line, item.event());
@@ -62,8 +74,11 @@ impl Coverage {
     pub fn to_json(&self) -> Value {
         let kinds: Map<String, Value> = self.kinds().map(|(kind, share)| (kind.as_str().to_owned(), json!(share))).collect();
         let files: Map<String, Value> = self.files().map(|(path, items)| (path.to_owned(), json!(Share::of(items)))).collect();
-        let Self { items, unmeasured, uncounted } = self;
-        json!({ "total": self.share(None), "kinds": kinds, "files": files, "items": items, "unmeasured": unmeasured, "uncounted": uncounted })
+        let Self { items, unmeasured, uncounted, partial } = self;
+        json!({
+            "total": self.share(None), "kinds": kinds, "files": files, "items": items,
+            "unmeasured": unmeasured, "uncounted": uncounted, "partial": partial,
+        })
     }
 
     /// A tracefile of LCOV. A line is hit if one of its items is covered, and each item other than a step is a branch. `prefix` is the

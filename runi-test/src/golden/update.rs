@@ -4,6 +4,7 @@ use crate::capture::capture;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
 use crate::table::Table;
+use runi_lang::syntax::text::quote;
 use runi_model::diagnostics::sinks::SAME_TARGET;
 use runi_model::ir::GoldenNode;
 use std::collections::BTreeSet;
@@ -73,7 +74,7 @@ impl<'a> Updates<'a> {
             }
             let mut ready = Vec::new();
             for (golden, at) in now {
-                match output(&results[at]).and_then(|rows| self.conflict(golden, rows)) {
+                match output(&results[at]).and_then(|rows| self.unsteady(golden, rows).or_else(|| self.conflict(golden, rows))) {
                     Some(message) => results[at].outcome = Outcome::Broken { message },
                     None => ready.push(at),
                 }
@@ -85,7 +86,7 @@ impl<'a> Updates<'a> {
         }
     }
 
-    /// Writes the rows that the result at this position has shown. The test does not run again.
+    /// Writes the rows that the result at this position has shown.
     pub fn accept(&mut self, results: &mut [TestResult], at: usize) {
         let Some((golden, rows)) = self.goldens.iter().find(|golden| golden.result == Some(at)).zip(output(&results[at])) else { return };
         let written = rows.write(self.suite.root, &golden.node.output);
@@ -124,6 +125,19 @@ impl<'a> Updates<'a> {
             }
             changing.extend(waiting.iter().cloned());
         }
+    }
+
+    /// Says so if the golden would fail again right after its update.
+    fn unsteady(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
+        let Outcome::Failed { differences, .. } = self.judge(golden, rows)? else { return None };
+        let columns: Vec<String> = differences.iter().flat_map(|(_, diff)| &diff.by_column).map(|changed| changed.column.clone()).collect();
+        let advice = if columns.is_empty() {
+            "leave out the columns that vary with `ignore=`".to_owned()
+        } else {
+            format!("add `ignore={}` to the golden", quote(&columns.join(", ")))
+        };
+        let path = &golden.node.output;
+        Some(format!("`{path}` was not written, because a second run has another output; compute it only from the input, or {advice}"))
     }
 
     /// Says so if another golden of the same file would fail with these rows.

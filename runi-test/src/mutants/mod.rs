@@ -38,6 +38,7 @@ use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
 use edit::{Edit, mutate};
 use runi_lang::ast::StepDef;
+use runi_lang::check::ContractEntry;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::run::{ENGINE_FAILED, IO_FAILED};
@@ -169,9 +170,9 @@ impl<'a> Mutants<'a> {
     /// A file cannot be read or written. This must not count as a test that notices a mutant.
     pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, String> {
         let Self { suite, subjects, tests, mutants, untested } = self;
-        let engine = suite.engine;
+        let (engine, contracts) = (suite.engine, suite.workspace.contracts());
         let verdicts = in_parallel(&mutants, |(_, effects)| {
-            let verdict = judge(engine, &subjects, &tests, effects);
+            let verdict = judge(engine, &contracts, &subjects, &tests, effects);
             progress();
             verdict
         });
@@ -294,6 +295,7 @@ fn prepare(
 /// Runs the tests that reach a mutant, until one notices it.
 fn judge(
     engine: &dyn SqlEngine,
+    contracts: &[ContractEntry],
     subjects: &[Subject],
     tests: &BTreeMap<usize, Prepared>,
     effects: &BTreeMap<usize, Effect>,
@@ -311,7 +313,7 @@ fn judge(
     runs.sort_by_key(|(_, test, _)| test.nanos);
     let mut is_invalid = false;
     for (_, test, pipeline) in &runs {
-        match test.case.run(pipeline) {
+        match test.case.run_mutant(pipeline, contracts) {
             Outcome::Passed => {}
             Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => return Err(message),
             // The engine cannot plan it.

@@ -88,11 +88,16 @@ impl Proposals {
             }
             // An example that expects no rows would pass with any mistake.
             let sinks = if sample.is_valid { search.written(&sample.tables) } else { BTreeSet::new() };
+            // Without the row that it refers to, a violating row would also break its reference.
+            let references = search.sources.iter().flat_map(|source| &source.contract.references);
+            let references: BTreeSet<String> = references.map(|reference| reference.column.clone()).collect();
+            let tangled = (!sample.is_valid && !references.is_empty()).then(|| search.tangled(&sample.tables)).flatten();
             let reaches_all = |tables: &[Table]| {
                 search.reached(tables).is_some_and(|reached| reached.is_superset(&wanted))
                     && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
+                    && tangled.is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
             };
-            let read = if sample.is_valid { names(pipeline, "") } else { BTreeSet::new() };
+            let read = if sample.is_valid { names(pipeline, "") } else { references };
             let tables = shrink(&search.sources, &sample.tables, sample.is_valid, &read, reaches_all);
             let Some(example) = search.example(&tables) else { continue };
             let covers: Vec<Item> = search.reached(&tables).unwrap_or_default().into_iter().filter(|item| open.remove(item)).collect();
@@ -167,6 +172,12 @@ impl Search<'_> {
         let stages =
             filled(&self.sources, tables).and_then(|full| self.run(self.pipeline, &full)).into_iter().flat_map(|run| run.record.stages);
         stages.filter(|stage| stage.kind == StageKind::Sink && stage.passed > 0).map(|stage| stage.name).collect()
+    }
+
+    /// The number of rows that break a reference and another rule.
+    fn tangled(&self, tables: &[Table]) -> Option<usize> {
+        let rows = self.run(self.pipeline, &filled(&self.sources, tables)?)?.quarantined();
+        Some(rows.iter().filter(|row| row.rules.len() > 1 && row.rules.iter().any(|rule| rule.starts_with("references:"))).count())
     }
 
     /// Divides the largest table.

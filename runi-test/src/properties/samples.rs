@@ -80,15 +80,35 @@ pub(super) fn samples(pipeline: &Pipeline, sources: &[Source], settings: Setting
         samples.push(Sample { tables: combined, is_valid: true });
     }
     mixer.join(&mut violating);
+    refer_to_first_rows(sources, &mut violating);
     for (source, table) in sources.iter().zip(&mut violating) {
         // The generator makes only values of the right type. Its violating rows are the last ones, and refer to the first one.
-        let typed =
-            source.contract.fields.iter().enumerate().filter(|(_, field)| !matches!(field.ty, DataType::String | DataType::Enum(_)));
-        typed.zip(table.rows.iter_mut().skip(1)).for_each(|((at, _), row)| row[at] = Some("wrong".to_owned()));
+        typed(source).zip(table.rows.iter_mut().skip(1)).for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
     }
     samples.push(Sample { tables: violating, is_valid: false });
     samples.iter_mut().for_each(|sample| remove_future(pipeline, sources, sample));
     Ok(samples)
+}
+
+/// The positions of the fields in which a text can have the wrong type.
+fn typed(source: &Source) -> impl Iterator<Item = usize> {
+    let fields = source.contract.fields.iter().enumerate();
+    fields.filter(|(_, field)| !matches!(field.ty, DataType::String | DataType::Enum(_))).map(|(at, _)| at)
+}
+
+/// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays valid. So they break only one rule.
+fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
+    for (number, source) in sources.iter().enumerate() {
+        let (wrong, broken) = (1..=typed(source).count(), source.broken(&tables[number].rows).unwrap_or_default());
+        let is_invalid = |row: usize| wrong.contains(&row) || broken.get(row).is_some_and(|rules| !rules.is_empty());
+        for reference in &source.contract.references {
+            let target = sources.iter().zip(tables.iter()).find(|(other, _)| other.contract.name == reference.contract);
+            let first = target.and_then(|(other, table)| table.rows.first()?.get(other.position(&reference.target)?).cloned());
+            if let Some((at, first)) = source.position(&reference.column).zip(first) {
+                source.edit(&mut tables[number], at, |row, _| is_invalid(row).then(|| first.clone()));
+            }
+        }
+    }
 }
 
 /// A source with `since=` fails on purpose if a row is from the future.

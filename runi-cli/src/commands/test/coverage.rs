@@ -49,7 +49,7 @@ pub(super) fn report(
     format: TestFormat,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let total = coverage.share(None);
+    let total = coverage.summary();
     match format {
         TestFormat::Human => shell.print(&coverage.to_text()),
         TestFormat::Markdown => shell.print(&format!("\n#### Coverage: {total}\n\n{}", code_block(&coverage.to_text()))),

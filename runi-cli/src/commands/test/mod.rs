@@ -22,7 +22,7 @@ use formats::TestFormat;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{Artifact, Reference};
-use runi_test::coverage::Coverage;
+use runi_test::coverage::{Coverage, Partial};
 use runi_test::partition::Partition;
 use runi_test::report::{Outcome, TestResult};
 use runi_test::runs::{Repeat, TestRuns};
@@ -74,6 +74,7 @@ pub(crate) struct TestArgs {
 }
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    args.synthetic.check()?;
     if args.watch {
         return watch::exec(args, global, shell);
     }
@@ -106,6 +107,7 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
         return Err(CommandError::usage("the selected scenarios and steps have no goldens and no examples")
             .hint("`runi test` without names runs all tests"));
     }
+    let selected = tests.len();
     tests.retain(|test| args.partition.is_none_or(|partition| partition.has(&test.name)));
     if let Some(revision) = &args.changed_since {
         let all = tests.len();
@@ -132,7 +134,14 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
     }
     // Synthetic rows reach much, but nobody has said what they should become.
     let passed: Vec<&Test<'_>> = passed.into_iter().filter(|test| !matches!(test.definition, Definition::Properties(..))).collect();
-    match coverage::report(&Coverage::measure(suite, &selection, &passed), suite, &args.coverage, args.format, shell)? {
+    let partial = (tests.len() < selected).then_some(Partial { ran: tests.len(), tests: selected });
+    match coverage::report(
+        &Coverage { partial, ..Coverage::measure(suite, &selection, &passed) },
+        suite,
+        &args.coverage,
+        args.format,
+        shell,
+    )? {
         Exit::Ok => Ok(exit),
         too_little => Ok(too_little),
     }

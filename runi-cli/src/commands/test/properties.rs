@@ -11,7 +11,7 @@ use clap::Args;
 use runi_test::coverage::{Coverage, Item};
 use runi_test::properties::{Proposals, Settings};
 use runi_test::runs::Repeat;
-use runi_test::suite::{Selection, Suite, Test};
+use runi_test::suite::{Definition, Selection, Suite, Test};
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct PropertyArgs {
@@ -22,17 +22,25 @@ pub(crate) struct PropertyArgs {
     #[arg(long, groups = ["synthetic", "writes"])]
     #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "watch", "coverage", "mutants"])]
     pub write_examples: bool,
-    /// Another seed gives other synthetic rows
-    #[arg(long, value_name = "N", default_value_t = 0, requires = "synthetic")]
-    pub seed: u64,
-    /// Synthetic rows for each source
-    #[arg(long, value_name = "N", default_value_t = 100, requires = "synthetic", value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    pub rows: u64,
+    /// Another seed gives other rows for --properties and --write-examples (default: 0)
+    #[arg(long, value_name = "N", conflicts_with = "mutants")]
+    pub seed: Option<u64>,
+    /// Rows of each source for --properties and --write-examples (default: 100)
+    #[arg(long, value_name = "N", conflicts_with = "mutants", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub rows: Option<u64>,
 }
 
 impl PropertyArgs {
+    pub(super) fn check(self) -> Result<(), CommandError> {
+        if self.seed.or(self.rows).is_some() && !self.properties && !self.write_examples {
+            return Err(CommandError::usage("`--seed` and `--rows` need `--properties` or `--write-examples`")
+                .hint("the rows of `@synthetic` are set in the scenario, as in `@synthetic(rows=200, seed=7)`"));
+        }
+        Ok(())
+    }
+
     fn settings(self) -> Settings {
-        Settings { rows: self.rows, seed: self.seed }
+        Settings { rows: self.rows.unwrap_or(100), seed: self.seed.unwrap_or(0) }
     }
 
     /// `None` without `--properties`.
@@ -63,6 +71,8 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
             CommandError::problems(format!("no examples were proposed, because {failed} did not pass")).hint("`runi test` shows why")
         );
     }
+    // It expects what the contracts say, so it does not notice a mistake in them or in a step.
+    let passed: Vec<&Test<'_>> = passed.into_iter().filter(|test| !matches!(test.definition, Definition::Synthetic(..))).collect();
     let proposals = Proposals::find(suite, &selection, &Coverage::measure(suite, &selection, &passed), args.synthetic.settings());
     for example in &proposals.examples {
         let covers: String = example.covers.iter().map(|item| format!("# covers {}\n", describe(item))).collect();
