@@ -46,7 +46,7 @@ fn space() -> Space {
     space.write("Runi.toml", "[workspace]\nname = \"proofs\"\n");
     space.write("contracts/sale.contract", CONTRACT);
     space.write("sales.csv", "id,amount,price,note\n");
-    space.write("features/a.dsl", &scenario("a", "@do x = note"));
+    space.write("features/a.dsl", scenario("a", "@do x = note"));
     space.committed()
 }
 
@@ -74,7 +74,7 @@ fn each_proof_hides_its_mutant_and_not_a_similar_one() {
     let pairs = PAIRS.iter().flat_map(|(steps, mutant, (old, new))| [((*steps).to_owned(), *mutant), (steps.replace(old, new), *mutant)]);
     let (cases, space) = (pairs.collect::<Vec<_>>(), space());
     for (at, (steps, _)) in cases.iter().enumerate() {
-        space.write(&format!("features/{at}.dsl"), &scenario(&at.to_string(), steps));
+        space.write(&format!("features/{at}.dsl"), scenario(&at.to_string(), steps));
     }
     let report = report(&space);
     let is_proved = |at: usize, mutant: &str| {
@@ -90,6 +90,6 @@ fn each_proof_hides_its_mutant_and_not_a_similar_one() {
 #[test]
 fn a_name_that_becomes_a_text_is_a_change() {
     let space = space();
-    space.write("features/a.dsl", &scenario("a", "@do x = 'note'"));
+    space.write("features/a.dsl", scenario("a", "@do x = 'note'"));
     assert_eq!(report(&space)["counts"]["untested"], 2);
 }

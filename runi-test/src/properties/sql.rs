@@ -171,11 +171,12 @@ impl Hints {
                         hints.joins.extend(names.map(|name| (name.clone(), name)));
                     }
                     // Subqueries, aliases and natural joins hide which columns meet. Equal names are the best guess.
-                    Part::Name(word) if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str()) => {
-                        if parts.iter().any(|part| matches!(part, Part::Name(word) if word.eq_ignore_ascii_case("select"))) {
-                            hints.joins.extend(before.take(2).find_map(field).zip(after.take(REACH).find_map(field)));
-                            hints.joins.splice(0..0, fields.iter().map(|name| ((*name).to_owned(), (*name).to_owned())));
-                        }
+                    Part::Name(word)
+                        if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str())
+                            && parts.iter().any(|part| matches!(part, Part::Name(word) if word.eq_ignore_ascii_case("select"))) =>
+                    {
+                        hints.joins.extend(before.take(2).find_map(field).zip(after.take(REACH).find_map(field)));
+                        hints.joins.splice(0..0, fields.iter().map(|name| ((*name).to_owned(), (*name).to_owned())));
                     }
                     _ => {}
                 }
