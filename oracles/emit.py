@@ -240,7 +240,7 @@ def queries(args, root):
 
 
 # To refuse everything would pass otherwise.
-LEAST_SHARE = 0.3
+LEAST_SHARE = 0.8
 
 
 def values(value):

@@ -24,7 +24,7 @@ from workspace import Workspace, delta, run_together
 REPOSITORY = HERE.resolve().parent
 DAY = "2026-01-05"
 # To refuse everything would pass otherwise.
-LEAST_SHARE = 0.25
+LEAST_SHARE = 0.65
 BROKEN = b'\xef\xbb\xbfkind,rows\r\n"a\n""b""",1\r\n\nshort\n"x"y,2\n,3,long\n\xff,1\n"",\n,2\n"open,1\nlast,0'
 
 

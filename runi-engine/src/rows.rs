@@ -32,6 +32,10 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
     fn number(&self, row: usize) -> u64;
     /// The line where the record starts, from 1. `None` for binary formats.
     fn line(&self, row: usize) -> Option<u64>;
+    /// The partition and the offset of the record, if it comes from a [`Log`](crate::connector::Log).
+    fn offset(&self, _row: usize) -> Option<(i32, u64)> {
+        None
+    }
     /// Whether unknown column names may contain data: keys of a single JSON object, or cells of a first record that was read as a header.
     fn names_are_data(&self) -> bool {
         false

@@ -35,6 +35,7 @@ mod background;
 mod beside;
 mod file;
 mod local;
+mod log;
 pub(crate) mod object;
 mod postgres;
 
@@ -44,6 +45,7 @@ pub use file::{Blob, DataFile, ReadAt};
 pub(crate) use file::{OpenFile, Reader};
 pub use local::Local;
 pub(crate) use local::{check_inside, data_file, display_path, list_files, no_input, resolve, walk};
+pub use log::{Log, Offsets};
 pub use object::{StoreSettings, configure_stores};
 pub use postgres::{Login, Postgres};
 
@@ -67,6 +69,14 @@ pub trait Connector: Debug + Send + Sync {
     /// # Errors
     /// When there is no data, it cannot be read, or the contract does not allow its drift.
     fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError>;
+
+    /// Connects to a location whose records have offsets. `None` for all other locations.
+    ///
+    /// # Errors
+    /// When the settings of the connection are invalid.
+    fn log(&self, _spec: &SourceSpec<'_>) -> Result<Option<Arc<dyn Log>>, EngineError> {
+        Ok(None)
+    }
 
     /// Opens a location for writing. Existing data stays unchanged until the run publishes its outputs.
     ///
