@@ -130,6 +130,15 @@ impl<'a> Exports<'a> {
         });
     }
 
+    /// Tells of a batch of a stream that has ended. The command goes on, so the file with the metrics is written now.
+    pub(crate) fn batch(&mut self, record: &RunRecord) {
+        self.begin(&record.slug, record.run_id.parse().unwrap_or_default());
+        self.end_attempt(Some(record));
+        self.end();
+        // The end of the command tries again, and reports the error.
+        let _ = self.write_metrics();
+    }
+
     /// Tells of a run that fails before it starts, because a file or a secret is missing.
     pub(crate) fn not_started(&mut self, pipeline: &Pipeline) {
         self.begin(&pipeline.slug, Uuid::now_v7());

@@ -145,6 +145,22 @@ pub enum EngineError {
         quoted(.0)
     )]
     Cycle(Vec<String>),
+    #[error("source `{source_name}`: {what}; put the records back, or go on without them: `runi run {slug} --accept-gaps`")]
+    RecordsGone {
+        slug: String,
+        source_name: String,
+        /// A main clause.
+        what: String,
+    },
+    #[error(
+        "the state of the stream cannot be kept, because {why}; delete its outputs to start anew, or go on although rows may be missing or \
+         repeated: `runi run {slug} --accept-gaps`"
+    )]
+    StateNotKept { slug: String, why: String },
+    #[error(
+        "source `{source_name}` holds more than {limit} rows for open windows; increase `--memory`, or use a shorter window or watermark"
+    )]
+    TooManyHeld { source_name: String, limit: usize },
     #[error("interrupted; nothing was published")]
     Interrupted,
     #[error("the run took longer than `@timeout({after})`; nothing was published")]
@@ -193,6 +209,9 @@ impl EngineError {
             Self::Refused { .. } => "E0816",
             Self::NotLogged { .. } => "E0817",
             Self::Unreadable { .. } => "E0818",
+            Self::RecordsGone { .. } => "E1801",
+            Self::StateNotKept { .. } => "E1802",
+            Self::TooManyHeld { .. } => "E1803",
             // The compiler reports the same problem when it checks a whole workspace.
             Self::Cycle(_) => "E0613",
         }

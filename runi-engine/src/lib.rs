@@ -18,7 +18,7 @@
 //! alerts      sends the alerts of a run
 //! ```
 //!
-//! `run` runs one pipeline. `runner` runs several pipelines that may read each other's outputs.
+//! `run` runs one pipeline. `runner` runs several pipelines that may read each other's outputs. `run::follow` runs a stream.
 
 pub mod alerts;
 mod batches;

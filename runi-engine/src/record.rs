@@ -288,6 +288,7 @@ mod tests {
             lineage: Vec::new(),
             inputs: Vec::new(),
             positions: BTreeMap::new(),
+            stream: None,
             batch: None,
             outputs: Vec::new(),
             unwritten: Vec::new(),

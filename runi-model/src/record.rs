@@ -115,6 +115,9 @@ pub struct RunRecord {
     /// For each source with `since=COLUMN`, the greatest value that any run has read, as `source.column`. Empty if no row had a value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub positions: BTreeMap<String, String>,
+    /// Where a stream stands after this batch. `None` for other runs, and if the batch has failed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub stream: Option<StreamRecord>,
     /// `None` if a source cannot tell what it has read, or if the run has failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<BatchRecord>,
@@ -135,6 +138,26 @@ pub struct RunRecord {
     /// RFC 3339, UTC.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub completed_at: Option<String>,
+}
+
+/// The state of a stream after a batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamRecord {
+    /// The number of batches that it has committed since it began.
+    pub batches: u64,
+    /// The number of records that it has read since it began.
+    pub read: u64,
+    /// How many of these were late.
+    pub late: u64,
+    /// The rows that wait for their windows, or for a join.
+    pub held: u64,
+    /// The records of logs, and the files of directories, that it has not read yet.
+    pub lag: u64,
+    /// In milliseconds since 1970. `None` before the first events, and without a window.
+    pub watermark_ms: Option<i64>,
+    /// The sinks that can get a row twice after a failure.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub at_least_once: Vec<String>,
 }
 
 /// A record that `runi replay` has taken from the quarantine.
@@ -212,6 +235,9 @@ pub struct StageRecord {
     /// Rows consumed by a set-level step.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub consumed: u64,
+    /// Rows that a stream keeps for a later batch.
+    #[serde(skip_serializing_if = "is_zero", default)]
+    pub held: u64,
     /// How often each rule was broken, including warnings.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub rules: Vec<RuleCount>,
@@ -304,6 +330,14 @@ impl RunRecord {
     }
 }
 
+impl StreamRecord {
+    /// The watermark in RFC 3339, UTC.
+    #[must_use]
+    pub fn watermark(&self) -> Option<String> {
+        Some(chrono::DateTime::from_timestamp_millis(self.watermark_ms?)?.to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true))
+    }
+}
+
 impl StageRecord {
     /// The rows removed by all clauses.
     #[must_use]
@@ -316,7 +350,7 @@ impl StageRecord {
     pub fn adds_up(&self) -> bool {
         match self.kind {
             StageKind::Query => self.consumed == self.rows_in,
-            _ => self.passed + self.quarantined + self.filtered_rows() == self.rows_in,
+            _ => self.passed + self.quarantined + self.filtered_rows() + self.held == self.rows_in,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::metrics::{Metric, Metrics};
 use crate::run::{Attempt, Cause, Scenario};
-use crate::work::Work;
+use crate::work::{Backlog, Work};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -24,6 +24,11 @@ const BUSY: Metric = Metric("runi_stage_busy_seconds_total", "How long all worke
 const CPU: Metric = Metric("runi_slice_cpu_seconds_total", "The CPU time of slices.");
 const THROTTLED: Metric = Metric("runi_slice_throttled_seconds_total", "How long slices have waited because of their limit for cores.");
 const PEAK: Metric = Metric("runi_slice_peak_memory_bytes", "The most memory that a slice has used in the last attempt.");
+const LAG: Metric = Metric("runi_stream_lag", "The records of logs and the files of directories that a stream has not read yet.");
+const HELD: Metric = Metric("runi_stream_held_rows", "Rows that wait for their windows.");
+const LATE: Metric = Metric("runi_stream_late_rows_total", "Rows that have arrived after their windows were closed.");
+const WATERMARK: Metric =
+    Metric("runi_stream_watermark_timestamp_seconds", "The event time up to which a stream is complete, in whole minutes.");
 
 /// How many stages and slices of a scenario have series.
 const MAX_PARTS: usize = 200;
@@ -48,6 +53,8 @@ pub struct Totals {
     stages: BTreeMap<String, StageTotals>,
     /// By step.
     slices: BTreeMap<String, SliceTotals>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream: Option<Backlog>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -91,6 +98,9 @@ impl Totals {
         self.seconds += self.last_seconds;
         self.read += work.bytes_read() as f64;
         self.written += work.bytes_written() as f64;
+        if attempt.cause == Cause::Success {
+            self.stream = work.stream;
+        }
         if !work.inputs.is_empty() {
             self.domain.clone_from(&work.domain);
         }
@@ -154,6 +164,12 @@ impl Totals {
         add(DURATION, &[], self.last_seconds);
         if let Some(time) = self.last_success {
             add(SUCCESS, &[], time as f64);
+        }
+        if let Some(Backlog { lag, held, late, watermark }) = self.stream {
+            for (metric, value) in [(LAG, lag), (HELD, held), (LATE, late)] {
+                add(metric, &[], value as f64);
+            }
+            watermark.into_iter().for_each(|minutes| add(WATERMARK, &[], minutes as f64 * 60.0));
         }
         for (name, stage) in &self.stages {
             let (name, contract) = (("stage", name.as_str()), ("contract", stage.contract.as_str()));

@@ -7,7 +7,7 @@ use crate::Attributes;
 use crate::names::{Places, place};
 use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SinkNode};
-use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord};
+use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord, StreamRecord};
 use runi_model::sql::{Certainty, Influence};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -27,6 +27,25 @@ pub struct Work {
     pub(crate) duration_ms: u64,
     pub(crate) stages: Vec<Stage>,
     pub(crate) checks: Vec<Check>,
+    /// `None` unless it is a batch of a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stream: Option<Backlog>,
+}
+
+/// The numbers of a [`StreamRecord`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Backlog {
+    pub lag: u64,
+    pub held: u64,
+    pub late: u64,
+    /// In whole minutes, so that it is not the time of an event.
+    pub watermark: Option<i64>,
+}
+
+impl Backlog {
+    fn of(stream: &StreamRecord) -> Self {
+        Self { lag: stream.lag, held: stream.held, late: stream.late, watermark: stream.watermark_ms.map(|ms| ms.div_euclid(60_000)) }
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -219,6 +238,7 @@ impl Work {
             duration_ms: record.duration_ms,
             stages: record.stages.iter().map(|stage| Stage::of(stage, pipeline)).collect(),
             checks: checks.collect(),
+            stream: record.stream.as_ref().map(Backlog::of),
             ..planned
         }
     }

@@ -28,6 +28,7 @@ mod evidence;
 mod explain;
 mod fix;
 mod fmt;
+mod follow;
 mod gitops;
 mod growth;
 mod init;

@@ -1,5 +1,6 @@
 //! `runi run`: runs scenarios and prints the outcome of each.
 
+use super::follow;
 use crate::artifact;
 use crate::cli::{DataFormat, Global};
 use crate::comparison;
@@ -52,6 +53,15 @@ pub(crate) struct RunArgs {
     pub policy: Option<PathBuf>,
     #[command(flatten)]
     pub intervals: IntervalArgs,
+    /// Keep streams running until a signal, and go on after errors of the environment; JSON is one line for each batch
+    #[arg(long, conflicts_with_all = ["close", "again", "sign", "changed"])]
+    pub follow: bool,
+    /// End streams: after the records that are there now, write all open windows
+    #[arg(long)]
+    pub close: bool,
+    /// Let streams go on although records are gone, or their state does not fit the changed scenario
+    #[arg(long)]
+    pub accept_gaps: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
@@ -155,6 +165,12 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.reads_all = args.again.as_deref() == Some("");
     options.waits = args.wait;
     options.jobs = usize::from(args.jobs);
+    (options.stream.closes, options.stream.accepts_gaps) = (args.close, args.accept_gaps);
+    follow::check_flags(args, &selected.pipelines)?;
+    if args.follow {
+        let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
+        return follow::exec(&selected.pipelines, &options, is_json, &mut exports, shell);
+    }
     let mut schedule = Schedule::new(&selected.pipelines, &options);
     let pipelines = schedule.missing(&args.intervals, comparison::now(), shell)?;
     let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);

@@ -1,7 +1,7 @@
 //! The report of a run: row counts, violated rules, checks and outputs.
 
 use crate::render::text::{bytes, duration, indent, number, plural, table};
-use runi_model::record::{NotWritten, RuleCount, RunRecord, RunStatus, StageKind, StageRecord};
+use runi_model::record::{NotWritten, RuleCount, RunRecord, RunStatus, StageKind, StageRecord, StreamRecord};
 use std::cmp::Reverse;
 use std::fmt::Write;
 
@@ -36,11 +36,15 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     }
     for output in record.unwritten.iter().filter(|output| output.reason == NotWritten::Unchanged) {
         // With `since=`, the last run had other inputs, and `--again` would read all of them.
-        let is_repeated =
-            record.positions.is_empty() && record.stages.iter().all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
+        let is_repeated = record.stream.is_none()
+            && record.positions.is_empty()
+            && record.stages.iter().all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
         let why =
             if is_repeated { ": the last run had the same inputs and the same scenario; `--again` writes its rows once more" } else { "" };
         let _ = writeln!(out, "  nothing new for {}{why}", output.path);
+    }
+    if let Some(stream) = &record.stream {
+        let _ = writeln!(out, "  stream: {}", backlog(stream));
     }
     let has_sinks = record.stages.iter().any(|stage| stage.kind == StageKind::Sink);
     if record.status == RunStatus::Failed && record.error.is_none() && has_sinks {
@@ -53,6 +57,36 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         };
     }
     out
+}
+
+/// One line for a batch of a stream. Empty if it has failed.
+pub(crate) fn batch_line(record: &RunRecord) -> String {
+    let Some(stream) = &record.stream else { return String::new() };
+    let (written, quarantined) = (plural(record.rows_written(), "row"), number(record.rows_quarantined()));
+    let notes: String = record.drift.iter().map(|drift| format!("  drift at `{}`: {}\n", drift.source, drift.message)).collect();
+    let (slug, took) = (&record.slug, duration(record.duration_ms));
+    format!(
+        "\x1b[1m{slug}\x1b[0m batch {} in {took}: wrote {written}, quarantined {quarantined}; {}\n{notes}",
+        stream.batches,
+        backlog(stream)
+    )
+}
+
+fn backlog(stream: &StreamRecord) -> String {
+    let mut text = format!(
+        "{} read so far, {} late, {} held, lag {}",
+        number(stream.read),
+        number(stream.late),
+        number(stream.held),
+        number(stream.lag)
+    );
+    if let Some(watermark) = stream.watermark() {
+        let _ = write!(text, ", watermark {watermark}");
+    }
+    for sink in &stream.at_least_once {
+        let _ = write!(text, "; `{sink}` gets its rows at least once");
+    }
+    text
 }
 
 /// The rows that entered and left each stage.

@@ -60,6 +60,7 @@ mod show;
 mod since;
 mod source_reads;
 mod strangers;
+mod streams;
 mod support;
 mod synth;
 mod synthetic;

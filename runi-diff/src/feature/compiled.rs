@@ -312,6 +312,8 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         herd: None,
         labels: Vec::new(),
         environment: String::new(),
+        // It follows from the arguments of sources, the window and the steps.
+        stream: None,
         schedule: None,
         retry: None,
         timeout: None,

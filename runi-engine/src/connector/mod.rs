@@ -31,6 +31,7 @@
 //!
 //! `tests/suite/connector.rs` contains two small connectors: one for files, and one for rows.
 
+mod arrivals;
 mod background;
 mod beside;
 mod file;

@@ -35,6 +35,11 @@ impl<'a> Store<'a> {
         let is_source = place.report.kind == PlaceKind::Source;
         let location = if is_source { place.location.clone() } else { options.connectors.written(&place.location) };
         let whole = Self { place, location, options };
+        if place.sink.is_some_and(SinkNode::adds_files) {
+            let files = Location { path: format!("{}/part-*", whole.location.path.trim_end_matches('/')), ..whole.location.clone() };
+            let names = find_files(&SourceSpec::of("erase", &files, None, &options.root))?;
+            return Ok(names.into_iter().map(|path| Self { place, location: Location { path, ..files.clone() }, options }).collect());
+        }
         if !is_glob(&whole.location.path) || is_source && whole.location.format != Format::Delta {
             return Ok(vec![whole]);
         }

@@ -19,6 +19,9 @@ fn way(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
 
 /// Why no record of a source can be replayed, as a sentence.
 pub(super) fn source_refusal(pipeline: &Pipeline, id: NodeId, source: &SourceNode) -> Option<String> {
+    if pipeline.stream.is_some() {
+        return Some("the scenario is a stream; send the mended records to its source again".to_owned());
+    }
     if let Some(query) = pipeline.nodes.iter().find(|node| matches!(node.kind, NodeKind::Query(_))) {
         return Some(format!("the step `{}` is a `select`, whose result depends on all rows", query.name));
     }

@@ -59,6 +59,10 @@ pub(crate) fn open_sources(
     let mut opened = BTreeMap::new();
     for node in &pipeline.nodes {
         let NodeKind::Source(source) = &node.kind else { continue };
+        if let Some(released) = context.stream.as_ref().and_then(|stream| stream.take_source(node.id)) {
+            opened.insert(node.id, released);
+            continue;
+        }
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let spec = SourceSpec {
             name: &node.name,
@@ -208,6 +212,7 @@ impl Builder<'_> {
             Some(binding) => {
                 let mut contract = self.contract(node.id, &node.name, StageKind::Source, binding, &schema, &node.sensitive)?;
                 contract.stage.greatest = source.since.as_ref().map(|since| Mutex::new(Greatest::new(&since.column)));
+                contract.stage.repeated = self.context.stream.as_ref().and_then(|stream| stream.repeated(node.id));
                 Some(contract)
             }
             None => None,

@@ -2,6 +2,7 @@
 
 use super::position::Start;
 use super::slices::{Remote, StepSlice};
+use super::stream::StreamBatch;
 use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::mask::MaskKeys;
@@ -29,6 +30,8 @@ pub(crate) struct RunContext {
     pub(crate) anew: bool,
     /// `None` unless a source has `since=`.
     pub(crate) start: Option<Start>,
+    /// `None` unless the run is a batch of a stream.
+    pub(crate) stream: Option<Arc<StreamBatch>>,
     pub(crate) claims: Claims,
     pub(crate) last_outputs: Arc<LastOutputs>,
     /// See [`SourceSpec::needed`](crate::source::SourceSpec::needed), by source.

@@ -4,6 +4,7 @@ use super::context::RunContext;
 use super::meter::Meter;
 use super::output::Output;
 use super::since::Greatest;
+use super::stream::Repeated;
 use crate::error::EngineError;
 use crate::lock;
 use crate::quarantine::Reason;
@@ -47,6 +48,8 @@ pub(crate) struct ContractStage {
     newest: Option<Mutex<Newest>>,
     /// The greatest value of the column of `since=`. Only for sources.
     pub(crate) greatest: Option<Mutex<Greatest>>,
+    /// The rows that an earlier batch of a stream has checked already. Only for sources.
+    pub(crate) repeated: Option<Repeated>,
 }
 
 struct KeyStage {
@@ -122,6 +125,7 @@ impl ContractStage {
             self_references,
             newest: freshness.map(|freshness| Mutex::new(Newest::new(&freshness.column))),
             greatest: None,
+            repeated: None,
         })
     }
 
@@ -221,7 +225,12 @@ impl ContractStage {
             return Err(self.failure(rows, verdicts, row));
         }
         let invalid = verdicts.rows_with(&self.invalidating);
-        let count = invalid.count_set_bits();
+        let new = match &self.repeated {
+            Some(repeated) => &invalid & &!&repeated.rows(&rows.batch)?,
+            None => invalid.clone(),
+        };
+        let count = new.count_set_bits();
+        self.meter.add_repeated(invalid.count_set_bits() - count);
         if count > 0 {
             self.meter.add_quarantined(count);
             let reasons = |row: usize| {
@@ -233,7 +242,7 @@ impl ContractStage {
                 };
                 broken.filter_map(reason).collect()
             };
-            output.quarantine.push_rows(self.meter.name(), Some(&self.binding), rows, &invalid, &reasons, &self.sensitive)?;
+            output.quarantine.push_rows(self.meter.name(), Some(&self.binding), rows, &new, &reasons, &self.sensitive)?;
         }
         let passed = rows.filter(&!&invalid).map_err(EngineError::engine("cannot filter rows"))?;
         self.pass(&passed)?;

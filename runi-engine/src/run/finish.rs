@@ -71,6 +71,7 @@ pub(crate) fn finish(
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
     record.stages = stages(executor);
+    context.stream.iter().for_each(|stream| stream.add_stages(record));
     let has_previous;
     (record.inputs, has_previous) = inputs(pipeline, executor);
     let late_drift = executor.take_late_drift();
@@ -82,8 +83,9 @@ pub(crate) fn finish(
         (Err(error), _, Ok(quarantined)) => {
             let error = shown::error(error, &context.privacy);
             record.error = Some(RunError { code: error.code().to_owned(), message: error.to_string() });
-            // If a source has changed, its rows may be incomplete.
-            let reasons = if matches!(error, EngineError::Changed { .. }) { Vec::new() } else { with_rows(quarantined) };
+            // If a source has changed, its rows may be incomplete. A stream reads the same records again.
+            let reasons =
+                if matches!(error, EngineError::Changed { .. }) || context.stream.is_some() { Vec::new() } else { with_rows(quarantined) };
             return match publish(pipeline, reasons, RunStatus::Failed, &unknown_batch(pipeline, context), context, record, journal) {
                 Err(unfinished @ EngineError::Incomplete { .. }) => Err(unfinished),
                 // The first error has caused the failure of the run.
@@ -107,6 +109,14 @@ pub(crate) fn finish(
     record.verdicts.extend(freshness(pipeline, context, executor));
     move_positions(pipeline, context, executor, record)?;
     context.check()?;
+    if let Some(stream) = &context.stream {
+        let (outputs, batch) = stream.decide(staged.into_iter().chain(quarantined).collect(), unknown_batch(pipeline, context), context)?;
+        (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
+        let published = publish(pipeline, outputs, RunStatus::Succeeded, &batch, context, record, journal);
+        record.outputs.retain(|output| output.name != super::stream::POSITION);
+        record.stream.take_if(|_| published.is_err());
+        return published;
+    }
     let holds = !record.has_failed_checks();
     let mut batch = if record.replayed.is_empty() { batch(pipeline, context, &record.inputs)? } else { unknown_batch(pipeline, context) };
     if !holds {

@@ -37,6 +37,10 @@ impl Executor {
             return Ok(reader);
         }
         let Some(NodeKind::Source(source)) = self.pipeline.nodes.get(root.index()).map(|node| &node.kind) else { return Ok(reader) };
+        // The rows that a stream has released cannot be opened again. They wait at their contract.
+        if self.context.stream.is_some() && source.only_new {
+            return Ok(reader);
+        }
         let (_, total) = reader.position();
         let is_small = total <= self.buffer_bytes;
         if is_small && let Some(held) = self.hold(tree, &reader).await? {

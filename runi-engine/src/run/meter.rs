@@ -21,6 +21,7 @@ pub(crate) struct Meter {
     clauses: Vec<(String, AtomicU64)>,
     rules: Vec<RuleMeter>,
     malformed: AtomicU64,
+    repeated: AtomicU64,
     unstorable: [(Flaw, AtomicU64); Flaw::ALL.len()],
 }
 
@@ -49,6 +50,7 @@ impl Meter {
             busy_ns: AtomicU64::new(0),
             clauses: clauses.into_iter().map(|clause| (clause, AtomicU64::new(0))).collect(),
             malformed: AtomicU64::new(0),
+            repeated: AtomicU64::new(0),
             unstorable: Flaw::ALL.map(|flaw| (flaw, AtomicU64::new(0))),
             rules: rules.into_iter().map(|(rule, title, on_fail)| RuleMeter { rule, title, on_fail, rows: AtomicU64::new(0) }).collect(),
         }
@@ -100,6 +102,11 @@ impl Meter {
         self.malformed.fetch_add(rows as u64, Relaxed);
     }
 
+    /// Counts invalid rows that an earlier batch of a stream has quarantined already.
+    pub(crate) fn add_repeated(&self, rows: usize) {
+        self.repeated.fetch_add(rows as u64, Relaxed);
+    }
+
     /// Counts input rows that are quarantined because the sink cannot store them.
     pub(crate) fn add_unstorable(&self, flaw: Flaw, rows: usize) {
         self.add_input(rows);
@@ -146,14 +153,17 @@ impl Meter {
             let (rule, title) = flaw.rule();
             rules.push(RuleCount { rule: rule.to_owned(), title: title.to_owned(), on_fail: OnFail::Quarantine, rows: load(rows) });
         }
+        let repeated = ClauseCount { clause: "quarantined by an earlier batch".to_owned(), rows: load(&self.repeated) };
+        let clauses = self.clauses.iter().map(|(clause, rows)| ClauseCount { clause: clause.clone(), rows: load(rows) });
         StageRecord {
             name: self.name.clone(),
             kind: self.kind,
             rows_in: load(&self.rows_in),
             passed: load(&self.passed),
             quarantined: load(&self.quarantined),
-            filtered: self.clauses.iter().map(|(clause, rows)| ClauseCount { clause: clause.clone(), rows: load(rows) }).collect(),
+            filtered: clauses.chain(Some(repeated).filter(|repeated| repeated.rows > 0)).collect(),
             consumed: load(&self.consumed),
+            held: 0,
             rules,
             busy_ms: load(&self.busy_ns) / 1_000_000,
         }

@@ -37,6 +37,7 @@ mod slices;
 mod spans;
 mod spool;
 mod step_stage;
+mod stream;
 mod timeout;
 mod tree;
 mod turn;
@@ -52,6 +53,8 @@ pub(crate) use rewrites::{Reader, Rewrites};
 pub use secret::{GivenSecret, SecretOrigin, SecretOrigins, encryption_key};
 pub(crate) use secret::{existing_key, password, read_secret};
 pub use slices::{Connection, StepSlice, serve_step};
+pub(crate) use stream::catch_up;
+pub use stream::{Stream, StreamOptions, follow};
 pub use turn::Turn;
 
 use crate::alerts;
@@ -77,6 +80,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use stream::StreamBatch;
 use tokio::sync::Notify;
 
 #[derive(Debug, Clone)]
@@ -94,6 +98,7 @@ pub struct RunOptions {
     pub reads_all: bool,
     /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added whatever earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
+    pub stream: StreamOptions,
     /// The connectors for sources and sinks.
     pub connectors: Connectors,
     /// The number of workers per source. `None` means one per core, or a single one for small inputs. With a single worker, the outputs
@@ -137,6 +142,7 @@ impl RunOptions {
             anew: false,
             reads_all: false,
             replayed: Vec::new(),
+            stream: StreamOptions::default(),
             connectors: Connectors::default(),
             workers: None,
             memory_limit: 1 << 30,
@@ -171,8 +177,20 @@ pub struct RunOutcome {
 const SMALL_BYTES: u64 = 4 << 20;
 
 /// Runs a pipeline. Never panics. The outcome contains all errors.
+///
+/// A stream processes the records that are there now, and the outcome is that of its last batch. If it is not `recorded`, it is one batch over
+/// all records.
 #[must_use]
 pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
+    if pipeline.stream.is_some() && options.recorded {
+        return catch_up(pipeline, options, &mut |_| {}, &mut Vec::new());
+    }
+    run_batch(pipeline, options, Ok(None))
+}
+
+/// `stream` has the rows that a stream has released. If it could not read them, the run only records this error.
+fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Arc<StreamBatch>>, EngineError>) -> RunOutcome {
+    let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
     let clock = RunClock::now();
     let mut record = RunRecord {
@@ -197,6 +215,7 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
         lineage: pipeline.lineage.clone(),
         inputs: Vec::new(),
         positions: BTreeMap::new(),
+        stream: None,
         batch: None,
         outputs: Vec::new(),
         unwritten: Vec::new(),
@@ -208,8 +227,9 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     let span = spans::run(&record);
     let _inside = span.enter();
     let (mut journal, examples) = (None, Arc::<Examples>::default());
-    let result =
-        timeout::limited(pipeline.timeout, options, |options| attempt(pipeline, options, clock, &examples, &mut record, &mut journal));
+    let result = timeout::limited(pipeline.timeout, options, |options| {
+        attempt(pipeline, options, stream?, clock, &examples, &mut record, &mut journal)
+    });
     record.status = match &result {
         Ok(()) if !record.has_failed_checks() => RunStatus::Succeeded,
         Err(EngineError::Interrupted) => RunStatus::Interrupted,
@@ -230,7 +250,8 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     let not_logged = |done, next| move |error| EngineError::NotLogged { done, what: "the run log", next, error: Box::new(error) };
     // Waiting is not a failure that anybody has to know.
     let is_waiting = options.waits && matches!(error, Some(EngineError::Busy { .. }));
-    let is_recorded = options.recorded && !is_waiting && options.turn.as_ref().is_none_or(|turn| turn.is_taken());
+    let is_skipped = is_quiet && record.status == RunStatus::Succeeded && record.rows_quarantined() == 0;
+    let is_recorded = options.recorded && !is_skipped && !is_waiting && options.turn.as_ref().is_none_or(|turn| turn.is_taken());
     let mut log_error = if is_recorded { log.append(&record).err().map(not_logged(done, next)) } else { None };
     if is_recorded {
         record.alerts = alerts::send_all(&pipeline.alerts, &record, &options.root);
@@ -259,6 +280,7 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
 fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
+    stream: Option<Arc<StreamBatch>>,
     clock: RunClock,
     examples: &Arc<Examples>,
     record: &mut RunRecord,
@@ -266,7 +288,7 @@ fn attempt(
 ) -> Result<(), EngineError> {
     // Recover before any source is read, because it may be an output of the killed run.
     recover(pipeline, options)?;
-    let start = Start::find(pipeline, options)?;
+    let start = if stream.is_some() { None } else { Start::find(pipeline, options)? };
     let pipeline = match &start {
         Some(start) => &*since::with_positions(pipeline, start)?,
         None => pipeline,
@@ -283,6 +305,7 @@ fn attempt(
         anew: options.anew,
         again: options.again.iter().filter(|(slug, _)| *slug == pipeline.slug).map(|(_, sink)| sink.clone()).collect(),
         start,
+        stream,
         claims: options.claims.clone(),
         last_outputs: Arc::clone(&options.last_outputs),
         root: options.root.clone(),
@@ -311,6 +334,7 @@ fn attempt(
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
+    context.stream.iter().try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
     let senders = Senders { sinks: writers.iter().map(SinkWriter::sender).collect(), quarantine: quarantine.sender() };
     let settings = ExecutorSettings {
         pipeline: Arc::new(pipeline.clone()),

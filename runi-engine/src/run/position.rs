@@ -5,6 +5,7 @@
 
 use super::RunOptions;
 use super::identity::{place, series};
+use super::stream::State;
 use crate::connector::Target;
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
@@ -23,9 +24,9 @@ const MAX_BYTES: u64 = 1 << 30;
 
 /// What a table stores with a batch.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Position {
+pub(super) struct Position {
     version: DocumentVersion<1>,
-    id: i64,
+    pub(super) id: i64,
     /// The position at which the batch has started.
     from: i64,
     /// See [`BatchRecord::inputs`].
@@ -34,10 +35,22 @@ struct Position {
     added: Read,
     /// The files in which the batch has searched for rows with `since=COLUMN`.
     searched: BTreeSet<String>,
+    /// The state of a stream before the batch, and after it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stream: Option<(State, State)>,
 }
 
 impl Position {
-    fn decode(bytes: &[u8]) -> io::Result<Self> {
+    /// The position after a batch of a stream that has started at the position `from`.
+    pub(super) fn of_stream(from: i64, before: State, after: State) -> Result<NewPosition, EngineError> {
+        Self { id: new_id(), from, stream: Some((before, after)), ..Self::default() }.to_new()
+    }
+
+    fn to_new(&self) -> Result<NewPosition, EngineError> {
+        Ok(NewPosition { id: self.id, bytes: self.encode().map_err(EngineError::engine("cannot store what the run has read"))?.into() })
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut text = Vec::new();
         zstd::Decoder::new(bytes)?.take(MAX_BYTES).read_to_end(&mut text)?;
         Ok(serde_json::from_slice(&text)?)
@@ -63,7 +76,7 @@ pub(crate) struct Start {
 }
 
 /// A sink, and the position in its table.
-type Table<'a> = (&'a SinkNode, Position);
+pub(super) type Table<'a> = (&'a SinkNode, Position);
 
 impl Start {
     /// Asks the tables of the scenario. `None` if its sources always read everything.
@@ -79,14 +92,10 @@ impl Start {
             tables.map(|sink| Ok((sink, stored(pipeline, sink, options)?))).collect::<Result<Vec<Table<'_>>, EngineError>>()?;
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
         let can_go_back = !sources(pipeline).any(|source| source.previous);
-        // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
-        if common(&tables, can_go_back).is_none() && tables.iter().any(|(sink, _)| sink.route != Route::Invalid) {
-            tables.retain(|(sink, _)| sink.route != Route::Invalid);
+        let (id, found) = agree(&mut tables, can_go_back)?;
+        if !options.stream.accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
+            return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why: "the scenario is not a stream any more".to_owned() });
         }
-        let id = common(&tables, can_go_back).ok_or_else(|| differing(&tables))?;
-        // Without a position, a quarantine may still have the rows of failed runs.
-        let counts = |(sink, position): &&Table<'_>| sink.route != Route::Invalid || position.id != NO_POSITION;
-        let found = tables.iter().filter(counts).map(|(sink, position)| (sink.name.clone(), position.id)).collect();
         let (mut read, mut inputs, mut ahead) = (Read::default(), None, Vec::new());
         for (sink, Position { id: own, inputs: last, before, added, searched, .. }) in tables {
             read = before;
@@ -141,11 +150,11 @@ impl Start {
         let next = if is_same {
             None
         } else {
-            // The lower half of a UUID has 62 random bits.
-            let id = (uuid::Uuid::now_v7().as_u64_pair().1 << 2 >> 1) as i64 | 1;
             let before = self.read.confirmed_at(milliseconds(started));
-            let position = Position { version: DocumentVersion, id, from: self.id, inputs, before, added, searched };
-            Some(NewPosition { id, bytes: position.encode().map_err(EngineError::engine("cannot store what the run has read"))?.into() })
+            Some(
+                Position { version: DocumentVersion, id: new_id(), from: self.id, inputs, before, added, searched, stream: None }
+                    .to_new()?,
+            )
         };
         let refilled =
             pipeline.sinks.iter().filter(|sink| self.reads_all && sink.route != Route::Invalid).map(|sink| sink.name.clone()).collect();
@@ -181,6 +190,24 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
         .find_map(|node| if let (NodeKind::Source(source), true) = (&node.kind, node.name == name) { Some(source) } else { None })
 }
 
+/// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
+pub(super) fn agree(tables: &mut Vec<Table<'_>>, can_go_back: bool) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
+    // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
+    if common(tables, can_go_back).is_none() && tables.iter().any(|(sink, _)| sink.route != Route::Invalid) {
+        tables.retain(|(sink, _)| sink.route != Route::Invalid);
+    }
+    let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
+    // Without a position, a quarantine may still have the rows of failed runs.
+    let counts = |(sink, position): &&Table<'_>| sink.route != Route::Invalid || position.id != NO_POSITION;
+    let found = tables.iter().filter(counts).map(|(sink, position)| (sink.name.clone(), position.id)).collect();
+    Ok((id, found))
+}
+
+fn new_id() -> i64 {
+    // The lower half of a UUID has 62 random bits.
+    (uuid::Uuid::now_v7().as_u64_pair().1 << 2 >> 1) as i64 | 1
+}
+
 /// The ID of the newest position that each table has, or at which its last batch has started.
 fn common(tables: &[Table<'_>], can_go_back: bool) -> Option<i64> {
     let first = tables.first().map_or(NO_POSITION, |(_, position)| position.id);
@@ -193,7 +220,7 @@ fn common(tables: &[Table<'_>], can_go_back: bool) -> Option<i64> {
 }
 
 /// The position that the table of a sink has.
-fn stored(pipeline: &Pipeline, sink: &SinkNode, options: &RunOptions) -> Result<Position, EngineError> {
+pub(super) fn stored(pipeline: &Pipeline, sink: &SinkNode, options: &RunOptions) -> Result<Position, EngineError> {
     let location = options.connectors.written(&sink.location);
     let target = Target { root: &options.root, location: &location, series: &series(&options.project, pipeline) };
     let Some(bytes) = options.connectors.get(&location)?.position(&target, &sink.name)? else { return Ok(Position::default()) };
@@ -205,8 +232,10 @@ fn stored(pipeline: &Pipeline, sink: &SinkNode, options: &RunOptions) -> Result<
 
 /// The error for tables that have got different batches.
 fn differing(tables: &[Table<'_>]) -> EngineError {
-    let size =
-        |(_, position): &&(&SinkNode, Position)| (position.id != NO_POSITION, position.before.files.len() + position.added.files.len());
+    let size = |(_, position): &&(&SinkNode, Position)| {
+        let batches = position.stream.as_ref().map(|(_, after)| after.batches);
+        (position.id != NO_POSITION, batches, position.before.files.len() + position.added.files.len())
+    };
     let (Some((behind, position)), Some((ahead, _))) = (tables.iter().min_by_key(size), tables.iter().max_by_key(size)) else {
         return EngineError::bug("cannot find the position", "there are no tables");
     };

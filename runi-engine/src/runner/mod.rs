@@ -7,7 +7,7 @@ mod early;
 mod order;
 
 use crate::error::{Blame, EngineError};
-use crate::run::{Progress, RunOptions, RunOutcome, run};
+use crate::run::{Progress, RunOptions, RunOutcome, catch_up, run};
 use early::EarlyRun;
 use order::Order;
 use runi_model::ir::Pipeline;
@@ -33,7 +33,7 @@ pub enum Event<'a> {
 /// Each pipeline is either in `runs` or in `not_run`.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// In the order of execution.
+    /// In the order of execution. A stream has one for each batch.
     pub runs: Vec<RunOutcome>,
     pub not_run: Vec<NotRun>,
 }
@@ -90,11 +90,11 @@ pub fn run_all(
                 continue;
             }
             for (next, pipeline) in order.pipelines.iter().enumerate().skip(at + 1).take(options.jobs.saturating_sub(1)) {
-                if !early.contains_key(&next) && !blocked.contains_key(&next) && order.can_start(next, at) {
+                if pipeline.stream.is_none() && !early.contains_key(&next) && !blocked.contains_key(&next) && order.can_start(next, at) {
                     early.extend(EarlyRun::start(scope, pipeline, options).map(|run| (next, run)));
                 }
             }
-            let outcome = with_retries(pipeline, own, options, on_event);
+            let outcome = with_retries(pipeline, own, options, on_event, &mut summary.runs);
             if outcome.record.status == RunStatus::Failed {
                 let after = &pipeline.during.iter().fold(pipeline.slug.clone(), |slug, interval| format!("{slug} {interval}"));
                 for reader in order.readers(at) {
@@ -111,19 +111,26 @@ pub fn run_all(
 }
 
 /// Runs a pipeline until it succeeds, or another attempt would not help. `early` is its first attempt, if this has started already.
+/// `batches` gets the outcomes of a stream before its last one.
 fn with_retries(
     pipeline: &Pipeline,
     mut early: Option<EarlyRun<'_>>,
     options: &RunOptions,
     on_event: &mut dyn FnMut(Event<'_>),
+    batches: &mut Vec<RunOutcome>,
 ) -> RunOutcome {
     let (mut failures, mut waits) = (0, 0);
     loop {
-        let progress = early.as_ref().map_or_else(|| Arc::new(Progress::of_new_run()), |early| Arc::clone(&early.progress));
-        on_event(Event::Started { pipeline, progress: &progress });
-        let outcome = early.take().and_then(|early| early.finish(&options.interrupt));
-        let outcome = outcome.unwrap_or_else(|| run(pipeline, &RunOptions { progress, ..options.clone() }));
-        on_event(Event::Finished(&outcome));
+        let outcome = if pipeline.stream.is_some() && options.recorded {
+            catch_up(pipeline, options, on_event, batches)
+        } else {
+            let progress = early.as_ref().map_or_else(|| Arc::new(Progress::of_new_run()), |early| Arc::clone(&early.progress));
+            on_event(Event::Started { pipeline, progress: &progress });
+            let outcome = early.take().and_then(|early| early.finish(&options.interrupt));
+            let outcome = outcome.unwrap_or_else(|| run(pipeline, &RunOptions { progress, ..options.clone() }));
+            on_event(Event::Finished(&outcome));
+            outcome
+        };
         let wait = if options.waits && matches!(outcome.error, Some(EngineError::Busy { .. })) {
             waits += 1;
             Duration::from_secs(1 << waits.min(LONGEST_WAIT))

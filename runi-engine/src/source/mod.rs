@@ -32,7 +32,7 @@ pub use comparison::{Comparator, Comparison};
 pub use drift::Drift;
 pub(crate) use drift::WARN_ABOUT_DRIFT;
 pub use read_before::ReadBefore;
-pub(crate) use read_before::{Read, Seen};
+pub(crate) use read_before::{Read, Seen, content};
 pub use text::decompressed;
 pub(crate) use typed::{footers, open_table};
 pub(crate) use whole::{contract_of, drain, read_all};

@@ -121,7 +121,8 @@ fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
 }
 
-fn content(file: &DataFile) -> Result<String, EngineError> {
+/// The digest of a file.
+pub(crate) fn content(file: &DataFile) -> Result<String, EngineError> {
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(file.open()?.reader()).map_err(EngineError::io("read", &*file.name))?;
     Ok(digest(hasher.finalize()))

@@ -24,9 +24,11 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use datafusion::optimizer::AnalyzerRule;
-use runi_model::ir::MinGroup;
+use runi_model::ir::{MinGroup, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Bindings, Canonical, ColumnRef, SqlEngine, SqlError, TypedExpr, TypedQuery, future_columns};
+use runi_model::sql::{
+    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, TypedExpr, TypedQuery, Unbounded, future_columns,
+};
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
@@ -169,6 +171,10 @@ impl SqlEngine for DataFusionEngine {
             let plan = optimize(Memberships.analyze(plan, &ConfigOptions::default()).ok()?, &self.functions).ok()?;
             plan.exists(|operator| Ok(keys(operator)?.is_some())).ok()
         })
+    }
+
+    fn flow(&self, query: &QueryNode, views: &[(String, Schema, Flow)], window: Option<&WindowKind>) -> Result<QueryFlow, Unbounded> {
+        with_stack(|| super::analysis::flow::flow(query, views, window))
     }
 
     fn assertion(&self, sql: &str, sources: &[String], steps: &[String]) -> Result<(), Vec<SqlError>> {

@@ -230,6 +230,8 @@ pub struct Window {
     pub by: Vec<Spanned<String>>,
     /// How late a row may be.
     pub watermark: Option<Duration>,
+    /// After this time without records, a partition does not hold the watermark back.
+    pub idle: Option<Duration>,
     /// `filter`, `quarantine` or `update`.
     pub late: Option<Spanned<String>>,
     pub range: TextRange,

@@ -23,11 +23,21 @@ pub(crate) struct Ctx<'a> {
     scenario: Cell<(usize, bool)>,
     /// Whether the current scenario has an interval, so that `${start}` and `${end}` are known only when it runs.
     pub(super) has_interval: Cell<bool>,
+    /// Whether the current scenario is a stream, whose sinks can add files to a directory.
+    pub(super) is_stream: Cell<bool>,
 }
 
 impl<'a> Ctx<'a> {
     pub(crate) fn new(path: &'a str, lookup: &'a dyn Lookup, engine: &'a dyn SqlEngine) -> Self {
-        Self { path, lookup, engine, diagnostics: RefCell::default(), scenario: Cell::default(), has_interval: Cell::default() }
+        Self {
+            path,
+            lookup,
+            engine,
+            diagnostics: RefCell::default(),
+            scenario: Cell::default(),
+            has_interval: Cell::default(),
+            is_stream: Cell::default(),
+        }
     }
 
     /// A context for the file `path` with its own diagnostics, for checks whose problems are not reported.
@@ -45,6 +55,7 @@ impl<'a> Ctx<'a> {
     /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could not be parsed.
     pub(crate) fn begin_scenario(&self, scenario: &Scenario) {
         self.scenario.set((self.diagnostics.borrow().len(), scenario.damaged));
+        self.is_stream.set(false);
         self.has_interval.set(scenario.interval.is_some());
     }
 

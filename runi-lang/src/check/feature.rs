@@ -137,6 +137,7 @@ pub fn build_pipelines(
             variables: checker.variables,
             interval: scenario.interval.as_ref().map(|interval| interval.value),
             during: None,
+            stream: checker.streaming.map(|streaming| streaming.stream),
             schedule: scenario.schedule.as_ref().map(|schedule| schedule.value.clone()),
             retry: scenario.retry.as_ref().map(|retry| retry.value),
             timeout: scenario.timeout.as_ref().map(|timeout| timeout.value),

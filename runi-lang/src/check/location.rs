@@ -39,7 +39,7 @@ impl EndpointKind {
     fn is_kept(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
-            Self::Source => matches!(name, "contract" | "since" | "lookback"),
+            Self::Source => matches!(name, "contract" | "since" | "lookback" | "stream"),
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
                 // Files are always replaced as a whole.
@@ -164,6 +164,8 @@ pub(crate) struct Endpoint {
     pub(crate) previous: bool,
     /// Whether the tag names a source without an end. An environment may replace it by a file.
     pub(crate) is_unbounded: bool,
+    /// Whether a source is read as a stream in this environment, or a sink writes to a log.
+    pub(crate) is_stream: bool,
     /// The glob for the files of all days, if a variable with a date is in the path.
     pub(crate) of_all_days: Option<String>,
     /// The `table=` argument, such as `silver.trades`.
@@ -208,7 +210,9 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
     let has_unnamed = args.positional().next().is_some();
     let location = if has_unnamed { None } else { arguments.location() };
     let mode = arguments.mode(location.as_ref());
-    let since = arguments.since(location.as_ref());
+    let is_log = arguments.values.get("type").and_then(|ty| ConnectorType::find(&ty.text)).is_some_and(|ty| ty.is_unbounded);
+    let is_stream = if kind == EndpointKind::Source { arguments.boolean("stream", is_log) } else { is_log };
+    let since = arguments.since(location.as_ref()).or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
     let deletion_vectors = kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
     if location.is_some() {
@@ -229,6 +233,7 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
         since,
         previous: false,
         is_unbounded,
+        is_stream,
         of_all_days,
         table,
         place,

@@ -13,6 +13,8 @@
 //! since             sources that read only what is new
 //! location          arguments and paths of sources and sinks
 //! window            SQL for windows
+//! stream            whether the steps of a stream give the rows of a batch
+//! stream_sinks      what else a stream cannot have: sinks, keys and tags
 //! rows, query       row-level steps, `select` steps
 //! executors         whether executors can share a step
 //! resolve           which definition a step refers to, and its arguments
@@ -84,6 +86,8 @@ mod sink_columns;
 mod sinks;
 mod sources;
 mod steps;
+mod stream;
+mod stream_sinks;
 mod validation;
 mod window;
 mod write_mode;

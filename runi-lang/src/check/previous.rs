@@ -42,5 +42,5 @@ pub(crate) fn endpoint(checker: &ScenarioChecker<'_, '_>, ctx: &Ctx<'_>, source:
     let found = sink.map(|(sink, name)| resolve_endpoint(&muted, EndpointKind::Sink, &checker.slug, name, &sink.args, sink.range));
     let nothing =
         || Endpoint { location: None, ..resolve_endpoint(&muted, EndpointKind::Source, &checker.slug, "", &source.args, source.range) };
-    Endpoint { previous: true, place, ..found.unwrap_or_else(nothing) }
+    Endpoint { previous: true, is_stream: false, place, ..found.unwrap_or_else(nothing) }
 }

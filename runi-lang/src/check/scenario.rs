@@ -10,6 +10,7 @@ use super::previous;
 use super::release;
 use super::since::Since;
 use super::sources;
+use super::stream::Streaming;
 use crate::ast::{FeatureFile, NarrationWord, Scenario, Source, Spanned};
 use crate::workspace::Herd;
 use runi_model::contract::Release;
@@ -57,6 +58,8 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) facts: ScenarioFacts,
     /// The first unbounded source.
     pub(crate) stream: Option<String>,
+    /// `None` unless it runs as a stream in this environment.
+    pub(crate) streaming: Option<Streaming>,
     /// What chose the quarantined rows by sensitive data.
     pub(crate) quarantined: Choices,
     /// The sources whose rows a step or a sink can quarantine.
@@ -102,6 +105,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             requirements: Vec::new(),
             facts,
             stream: None,
+            streaming: None,
             quarantined: Choices::default(),
             set_aside: BTreeSet::new(),
             line_of,
@@ -112,6 +116,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
         sources::add_referenced_rows_to_sources(&mut checker);
         checker.window();
+        checker.begin_stream();
         for step in &scenario.steps {
             checker.step(step);
         }
@@ -210,7 +215,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             Some("previous") => previous::endpoint(self, ctx, source),
             _ => resolve_endpoint(ctx, EndpointKind::Source, &self.slug, &name, &source.args, source.range),
         };
-        if endpoint.is_unbounded && self.stream.is_none() {
+        if (endpoint.is_unbounded || endpoint.is_stream) && self.stream.is_none() {
             self.stream = Some(name.clone());
         }
         check_source(self, &endpoint);

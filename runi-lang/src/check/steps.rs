@@ -29,6 +29,8 @@ struct StepOutput {
     /// Whether it may quarantine rows.
     quarantines: bool,
     is_broken: bool,
+    /// The columns that a reusable step writes. Its node may not have its actions.
+    written: Vec<String>,
     kind: NodeKind,
 }
 
@@ -64,9 +66,16 @@ impl ScenarioChecker<'_, '_> {
             Some(input) if step.body.is_empty() => self.reusable_step(step, input),
             Some(input) => self.own_step(step, input),
         };
-        let StepOutput { mut cols, mut rows, quarantines, is_broken, kind } = output.unwrap_or_else(|| {
+        let StepOutput { mut cols, mut rows, quarantines, is_broken, written, kind } = output.unwrap_or_else(|| {
             let input = input.and_then(|at| self.views.get(at)).map_or(NodeId(0), |view| view.node);
-            StepOutput { cols: Vec::new(), rows: Choices::default(), quarantines: false, is_broken: true, kind: empty_rows(input) }
+            StepOutput {
+                cols: Vec::new(),
+                rows: Choices::default(),
+                quarantines: false,
+                is_broken: true,
+                written: Vec::new(),
+                kind: empty_rows(input),
+            }
         });
         let has_select = select(&step.body).is_some();
         if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
@@ -97,6 +106,7 @@ impl ScenarioChecker<'_, '_> {
         if quarantines || contract.is_some() {
             self.quarantine(&rows);
         }
+        self.add_flow(step, input.filter(|_| !is_broken), &kind, &written);
         self.add_view(name, range, cols.clone(), rows, is_broken, false);
         self.step_views.push(self.views.len() - 1);
         self.add_node(name.to_owned(), &cols, kind, step.range);
@@ -135,7 +145,7 @@ impl ScenarioChecker<'_, '_> {
         choices.merge(&rows.choices);
         let (quarantines, is_broken) = (rows.quarantines, rows.is_broken);
         let kind = rows_node(rows, input.node, None, self.variables.clone(), on_fail);
-        Some(StepOutput { cols, rows: choices, quarantines, is_broken, kind })
+        Some(StepOutput { cols, rows: choices, quarantines, is_broken, written: Vec::new(), kind })
     }
 
     fn own_select(&self, step: &StepUse, sql: &Sql, input: &View) -> Option<StepOutput> {
@@ -179,7 +189,7 @@ impl ScenarioChecker<'_, '_> {
             on_fail,
             min_group: min_group.map(|floor| floor.value.clone()),
         });
-        Some(StepOutput { cols: typed.cols, rows, quarantines, is_broken: typed.is_broken, kind })
+        Some(StepOutput { cols: typed.cols, rows, quarantines, is_broken: typed.is_broken, written: Vec::new(), kind })
     }
 
     /// What chose the rows of a `select`: its own conditions, and those of the views that it reads.
@@ -228,7 +238,14 @@ impl ScenarioChecker<'_, '_> {
             col.add_stage(&place, |column| (describe(column), format!("{name}.{column}")));
         }
         rows.merge(&applied.choices);
-        Some(StepOutput { cols: applied.cols, rows, quarantines: on_fail == OnFail::Quarantine, is_broken: false, kind })
+        Some(StepOutput {
+            cols: applied.cols,
+            rows,
+            quarantines: on_fail == OnFail::Quarantine,
+            is_broken: false,
+            written: applied.written,
+            kind,
+        })
     }
 
     /// The nodes of the views that a `select` reads.

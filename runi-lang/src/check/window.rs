@@ -76,7 +76,8 @@ impl ScenarioChecker<'_, '_> {
 
     /// Reports a stream whose contract has a key, but no window: uniqueness would have to be checked over all rows, forever.
     fn check_missing_window(&self) {
-        let Some(stream) = &self.stream else { return };
+        // A stream checks its keys itself. Here the environment has replaced it with a file.
+        let Some(stream) = self.stream.as_ref().filter(|_| self.endpoints.iter().all(|endpoint| !endpoint.is_stream)) else { return };
         let source = self.scenario.sources.iter().find(|source| source.view() == *stream);
         let Some(source) = source.filter(|_| self.endpoints.iter().all(|endpoint| endpoint.location.is_some())) else { return };
         let contract = source.args.text("contract").and_then(|contract| self.ctx.lookup.contract(contract));

@@ -206,7 +206,7 @@ pub(super) fn alert(cx: &mut Context<'_>, tag: &TagNode) -> Option<Alert> {
 
 pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
     let tag = &TagNode { args: legacy::window(cx, tag), ..tag.clone() };
-    cx.check_args(tag, 1, &["sliding", "every", "session", "on", "by", "watermark", "late"]);
+    cx.check_args(tag, 1, &["sliding", "every", "session", "on", "by", "watermark", "idle", "late"]);
     let duration = |cx: &mut Context<'_>, name: &str| -> Option<Duration> {
         tag.args.named(name).and_then(|value| cx.parsed(value, "duration")).map(|duration| duration.value)
     };
@@ -234,6 +234,7 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
         on: tag.text("on"),
         by,
         watermark: duration(cx, "watermark"),
+        idle: duration(cx, "idle"),
         late: tag.args.named("late").and_then(|value| cx.choice(value, "value for `late`", &["filter", "quarantine", "update"])),
         range: tag.range(),
     })

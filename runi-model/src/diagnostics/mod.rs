@@ -33,6 +33,7 @@ pub mod properties;
 pub mod run;
 pub mod security;
 pub mod sinks;
+pub mod streams;
 mod suggest;
 pub mod syntax;
 pub mod synth;
@@ -50,6 +51,7 @@ const GROUPS: &[&[&Code]] = &[
     types::ALL,
     contracts::ALL,
     sinks::ALL,
+    streams::ALL,
     privacy::ALL,
     workspace::ALL,
     run::ALL,

@@ -9,6 +9,7 @@ mod location;
 mod partitions;
 mod resources;
 mod sink;
+mod stream;
 mod table_name;
 mod write_mode;
 
@@ -20,6 +21,7 @@ pub use location::{
 pub use partitions::is_partition_file;
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
 pub use sink::{METADATA, Route, SinkColumn, SinkNode};
+pub use stream::{EventTime, Stream, StreamSource, StreamWindow, WindowKind};
 pub use table_name::TableName;
 pub use write_mode::{VALID_FROM, VALID_TO, WriteMode};
 
@@ -95,6 +97,9 @@ pub struct Pipeline {
     /// The interval that it processes, such as `2026-01-05`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
+    /// `None` if all of its sources have an end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream: Option<Stream>,
     /// Sources and steps in topological order.
     pub nodes: Vec<Node>,
     pub sinks: Vec<SinkNode>,
@@ -153,6 +158,7 @@ impl Pipeline {
             resources: None,
             step_resources: BTreeMap::new(),
             during: None,
+            stream: None,
             nodes: Vec::new(),
             sinks: Vec::new(),
             checks: Vec::new(),

@@ -5,17 +5,19 @@
 
 mod canonical;
 mod dependence;
+mod flow;
 mod operator;
 mod text;
 mod tokens;
 
 pub use canonical::{Bound, Canonical, Conjunct, Constraint, Relation, common_relation, future_columns, view_form};
 pub use dependence::{Dependence, MaskSet};
+pub use flow::{Flow, QueryFlow, Role, Unbounded};
 pub use operator::{Influence, Operator};
 pub use text::{cast_sql, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 
-use crate::ir::MinGroup;
+use crate::ir::{MinGroup, QueryNode, WindowKind};
 use crate::schema::Schema;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -221,6 +223,15 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
 
     /// Whether a `select` has a join, groups or a window whose rows executors can divide by a key. `None` if it has errors.
     fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool>;
+
+    /// Checks that a `select` without errors gives the same rows in the batches of a stream as in one batch.
+    ///
+    /// # Errors
+    /// When it may give other rows.
+    fn flow(&self, query: &QueryNode, views: &[(String, Schema, Flow)], window: Option<&WindowKind>) -> Result<QueryFlow, Unbounded> {
+        let _ = (query, views, window);
+        Err(Unbounded { why: "this engine cannot run streams".to_owned(), help: "write `stream=false` in the source".to_owned() })
+    }
 
     /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)` for steps.
     ///

@@ -57,6 +57,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
     let context = RunContext {
         slices: BTreeMap::new(),
         start: None,
+        stream: None,
         claims: Default::default(),
         last_outputs: Arc::default(),
         needed_rows: std::collections::BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 pub(super) mod canonical;
 pub(super) mod failures;
+pub(super) mod flow;
 pub(super) mod keys;
 pub(super) mod lineage;
 pub(super) mod nulls;

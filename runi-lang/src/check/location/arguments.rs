@@ -309,7 +309,9 @@ impl Arguments<'_, '_> {
             (None | Some(Some(Mode::Overwrite)), _) => Mode::Overwrite,
             (Some(Some(mode)), Some(value)) => {
                 let has_partitions = self.values.contains_key("partition");
-                if let Some(location) = location.filter(|location| !(location.format.is_table() || has_partitions && mode == Mode::Replace))
+                let adds_files = self.ctx.is_stream.get() && mode == Mode::Append && !has_partitions;
+                if let Some(location) =
+                    location.filter(|location| !(location.format.is_table() || adds_files || has_partitions && mode == Mode::Replace))
                 {
                     let message = format!("`mode={}` needs a table, but this is a {} sink", value.text, location.format.name());
                     let help = match (has_partitions, mode) {
@@ -370,7 +372,7 @@ impl Arguments<'_, '_> {
     pub(super) fn report_unknown(&mut self) {
         let ty = self.values.get("type").map(|value| value.text.clone()).unwrap_or_default();
         let mut known: Vec<&str> = match self.kind {
-            EndpointKind::Source => vec!["type", "contract", "since", "lookback"],
+            EndpointKind::Source => vec!["type", "contract", "since", "lookback", "stream"],
             EndpointKind::Sink => vec!["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata"],
         };
         known.extend((self.kind == EndpointKind::Sink && ty == "delta").then_some("deletion_vectors"));

@@ -1,0 +1,169 @@
+//! A log in memory, and a local disk that fails on demand.
+
+use runi_engine::connector::{Blob, Connector, DataFile, Local, Log, Offsets, ReadAt, Sink, Target};
+use runi_engine::error::EngineError;
+use runi_engine::rows::{Chunk, RawCell, RawRecords};
+use runi_engine::sink::{Ending, SinkSpec};
+use runi_engine::source::{Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, open_files};
+use runi_model::ir::Compression;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+#[derive(Debug, Clone, Default)]
+pub struct Topic {
+    /// For each partition, its first offset that was not deleted, and all of its lines of JSON.
+    pub partitions: Arc<Mutex<BTreeMap<i32, (u64, Vec<String>)>>>,
+    pub is_down: Arc<AtomicBool>,
+}
+
+impl Topic {
+    pub fn add(&self, partition: i32, lines: impl IntoIterator<Item = String>) {
+        self.partitions.lock().unwrap().entry(partition).or_default().1.extend(lines);
+    }
+}
+
+fn failure() -> EngineError {
+    EngineError::io("reach", "the server")(io::ErrorKind::ConnectionRefused.into())
+}
+
+impl Log for Topic {
+    fn offsets(&self, _: &Offsets, _: Duration) -> Result<Offsets, EngineError> {
+        if self.is_down.load(Relaxed) {
+            return Err(failure());
+        }
+        Ok(self.partitions.lock().unwrap().iter().map(|(partition, (first, lines))| (*partition, *first..lines.len() as u64)).collect())
+    }
+
+    fn read(&self, spec: &SourceSpec<'_>, offsets: &Offsets, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        let partitions = self.partitions.lock().unwrap();
+        let file = |(partition, range): (&i32, &std::ops::Range<u64>)| {
+            assert!(range.start >= partitions[partition].0, "deleted offsets were read");
+            let text = partitions[partition].1[range.start as usize..range.end as usize].join("\n") + "\n";
+            DataFile::new(format!("{partition}:{}", range.start), text.len() as u64, Compression::None, Arc::new(Text(text.into())))
+        };
+        let source = open_files(spec, offsets.iter().filter(|(_, range)| !range.is_empty()).map(file).collect(), options)?;
+        Ok(OpenSource { reader: Box::new(WithOffsets(source.reader)), ..source })
+    }
+}
+
+impl Connector for Topic {
+    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        Log::read(self, spec, &self.offsets(&Offsets::new(), Duration::ZERO)?, options)
+    }
+
+    fn log(&self, _: &SourceSpec<'_>) -> Result<Option<Arc<dyn Log>>, EngineError> {
+        Ok(Some(Arc::new(self.clone())))
+    }
+
+    fn write(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+        Err(failure())
+    }
+
+    fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
+        Vec::new()
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Text(Arc<str>);
+
+impl Blob for Text {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
+    }
+}
+
+impl ReadAt for Text {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        io::Read::read(&mut self.0.as_bytes().get(offset as usize..).unwrap_or_default(), buffer)
+    }
+}
+
+/// Takes the partition and the first offset from the name of each file.
+#[derive(Debug)]
+struct WithOffsets<T>(T);
+
+impl SourceReader for WithOffsets<Box<dyn SourceReader>> {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
+        Ok(self.0.next()?.map(|piece| Box::new(WithOffsets(piece)) as Box<dyn Piece>))
+    }
+
+    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
+        self.0.finish()
+    }
+
+    fn check_unchanged(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    fn position(&self) -> (u64, u64) {
+        self.0.position()
+    }
+}
+
+impl Piece for WithOffsets<Box<dyn Piece>> {
+    fn seq(&self) -> u64 {
+        self.0.seq()
+    }
+
+    fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+        let mut decoded = self.0.next_batch()?;
+        if let Some(origin) = decoded.as_mut().and_then(|decoded| decoded.rows.origin.as_mut()) {
+            let inner = Arc::clone(&origin.chunk);
+            origin.chunk = Arc::new(Chunk { source: inner.source.clone(), file: inner.file.clone(), raw: Box::new(WithOffsets(inner)) });
+        }
+        Ok(decoded)
+    }
+}
+
+impl RawRecords for WithOffsets<Arc<Chunk>> {
+    fn cells(&self, row: usize) -> Vec<RawCell> {
+        self.0.raw.cells(row)
+    }
+
+    fn number(&self, row: usize) -> u64 {
+        self.0.raw.number(row)
+    }
+
+    fn line(&self, _: usize) -> Option<u64> {
+        None
+    }
+
+    fn offset(&self, row: usize) -> Option<(i32, u64)> {
+        let (partition, first) = self.0.file.split_once(':').unwrap();
+        Some((partition.parse().unwrap(), first.parse::<u64>().unwrap() + self.number(row) - 1))
+    }
+}
+
+/// Publishes only this many more outputs.
+#[derive(Debug)]
+pub struct Disk(pub AtomicUsize);
+
+impl Connector for Disk {
+    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        Local.read(spec, options)
+    }
+
+    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+        Local.write(spec)
+    }
+
+    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
+        let publish = |plan: &&serde_json::Value| {
+            self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).map_err(|_| failure())?;
+            Local.publish(&[plan]).remove(0)
+        };
+        plans.iter().map(publish).collect()
+    }
+
+    fn position(&self, table: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
+        Local.position(table, sink)
+    }
+}

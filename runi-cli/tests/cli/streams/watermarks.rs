@@ -1,0 +1,115 @@
+//! When windows close, and what a stream does if its log or its outputs change.
+
+use super::log::Topic;
+use super::{COUNT, SINKS, counts, event, options, quarantined, space, with_logs};
+use crate::support::Space;
+use runi_engine::error::Blame;
+use runi_engine::run::{RunOptions, RunOutcome, Stream, follow, run};
+use runi_model::ir::Pipeline;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// Counts by minute.
+fn counting(arguments: &str) -> (Space, Pipeline, Topic, RunOptions) {
+    let space = space(&[&format!("@window(1m, on=at, {arguments})"), COUNT, SINKS]);
+    let (pipeline, topic) = (with_logs(&space), Topic::default());
+    let options = options(&space, &topic, &Topic::default());
+    (space, pipeline, topic, options)
+}
+
+fn at(seconds: &[u64]) -> Vec<String> {
+    seconds.iter().map(|second| event(*second, "ann", *second, 1)).collect()
+}
+
+fn step(stream: &mut Stream<'_>) -> Option<RunOutcome> {
+    stream.step(Duration::ZERO, &mut |_| {})
+}
+
+#[test]
+fn a_partition_holds_the_watermark_back_until_it_is_idle() {
+    for (idle, expected) in [("1d", vec![]), ("0s", vec![4, 1])] {
+        let (space, pipeline, topic, options) = counting(&format!("idle={idle}"));
+        topic.add(0, at(&[1, 2, 70, 130]));
+        topic.add(1, at(&[3, 4]));
+        assert!(run(&pipeline, &options).error.is_none());
+        assert_eq!(counts(&space), expected);
+    }
+}
+
+#[test]
+fn a_partition_that_is_behind_or_new_has_no_late_rows() {
+    let (space, pipeline, topic, mut options) = counting("idle=0s");
+    options.stream.batch_records = 4;
+    topic.add(0, at(&[1, 2, 200]));
+    topic.add(1, at(&[3, 4, 5, 6, 7, 8, 61, 62, 63]));
+    let state = run(&pipeline, &options).record.stream.unwrap();
+    assert_eq!((counts(&space), state.late, state.held, state.lag), (vec![8, 3], 0, 1, 0));
+    topic.add(2, at(&[181, 182, 250]));
+    let state = run(&pipeline, &options).record.stream.unwrap();
+    assert_eq!((counts(&space), state.late, state.held), (vec![8, 3, 3], 0, 1));
+}
+
+#[test]
+fn a_clock_that_is_years_ahead_closes_no_window() {
+    let (space, pipeline, topic, options) = counting("late=filter, idle=0s");
+    let ahead = |year: &str| event(0, "ann", 0, 1).replace("2020", year);
+    topic.add(0, [at(&[1, 2]), vec![ahead("2999"), ahead("2023")]].concat());
+    let state = run(&pipeline, &options).record.stream.unwrap();
+    assert_eq!((state.held, state.watermark().as_deref()), (3, Some("2020-01-01T00:00:02Z")));
+    topic.add(0, at(&[3, 61]));
+    assert!(run(&pipeline, &options).error.is_none());
+    topic.add(0, at(&[4]));
+    assert_eq!(run(&pipeline, &options).record.stream.unwrap().late, 1);
+    assert_eq!((counts(&space), quarantined(&space, "out/invalid")), (vec![3], vec![("future".to_owned(), ahead("2999"))]));
+}
+
+#[test]
+fn records_that_are_gone_stop_the_stream_until_somebody_accepts_it() {
+    for (first, message, rest) in [(1, "has lost 1 of the records that wait", 3), (3, "has lost the offsets 2 to 2", 1)] {
+        let (space, pipeline, topic, mut options) = counting("idle=0s");
+        topic.add(0, at(&[1, 2]));
+        assert!(run(&pipeline, &options).error.is_none());
+        topic.add(0, at(&[3, 4, 61]));
+        topic.partitions.lock().unwrap().get_mut(&0).unwrap().0 = first;
+        let error = run(&pipeline, &options).error.unwrap();
+        assert!(error.code() == "E1801" && error.to_string().contains(message), "{error}");
+        options.stream.accepts_gaps = true;
+        assert!(run(&pipeline, &options).record.drift.iter().any(|drift| drift.message.contains(message)));
+        assert_eq!(counts(&space), [rest]);
+    }
+}
+
+#[test]
+fn too_many_held_rows_stop_the_stream() {
+    let (_space, pipeline, topic, options) = counting("idle=0s");
+    topic.add(0, at(&[1; 100]));
+    assert_eq!(run(&pipeline, &RunOptions { memory_limit: 64 * 80, ..options }).error.unwrap().code(), "E1803");
+}
+
+#[test]
+fn of_two_runners_only_one_commits() {
+    for sink in [r#"@sink(type=json, path="out/rows", mode=append)"#, r#"@sink(type=delta, path="out/rows", mode=append)"#] {
+        let (space, topic) = (space(&[sink]), Topic::default());
+        let (pipeline, options) = (with_logs(&space), options(&space, &topic, &topic));
+        let [mut first, mut second] = [(); 2].map(|()| Stream::new(&pipeline, options.clone(), true));
+        assert!(step(&mut first).is_none() && step(&mut second).is_none());
+        topic.add(0, at(&[1, 2]));
+        assert_eq!(step(&mut first).unwrap().record.rows_written(), 2);
+        assert!(step(&mut second).unwrap().error.unwrap().to_string().contains("another run has written"));
+        assert!(step(&mut second).is_none());
+    }
+}
+
+#[test]
+fn following_goes_on_when_the_log_is_back() {
+    let (space, pipeline, topic, options) = counting("idle=0s");
+    topic.add(0, at(&[1, 2, 61]));
+    topic.is_down.store(true, Relaxed);
+    let mut seen = Vec::new();
+    let blame = follow(&pipeline, &options, &mut |outcome, wait| {
+        topic.is_down.store(false, Relaxed);
+        options.interrupt.store(wait.is_none(), Relaxed);
+        seen.push(outcome.error.map(|error| error.blame()));
+    });
+    assert_eq!((blame, seen, counts(&space)), (None, vec![Some(Blame::Environment), None], vec![2]));
+}

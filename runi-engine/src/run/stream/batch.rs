@@ -1,0 +1,133 @@
+//! What a run has to know when it is a batch of a stream.
+
+use super::clock::{UNTIMED, times};
+use super::outputs::Files;
+use crate::error::EngineError;
+use crate::quarantine::Reason;
+use crate::rows::Rows;
+use crate::run::context::RunContext;
+use crate::run::quarantine_writer::{QuarantineWriter, Quarantined};
+use crate::sink::{Batch, PositionChange, Staged};
+use crate::source::OpenSource;
+use crate::{digest, lock};
+use arrow::array::RecordBatch;
+use arrow::buffer::BooleanBuffer;
+use runi_model::ir::{NodeId, Pipeline};
+use runi_model::record::{BatchRecord, DriftRecord, RunRecord, StageRecord, StreamRecord};
+use std::sync::Mutex;
+
+/// The name of the outputs that only store the position. No sink can have it.
+pub(crate) const POSITION: &str = "#position";
+
+/// The complete outputs of a run, with the names of their sinks.
+pub(super) type StagedOutputs = Vec<(String, Staged)>;
+
+pub(crate) struct StreamBatch {
+    sources: Vec<SourceBatch>,
+    pub(crate) record: StreamRecord,
+    pub(super) change: PositionChange,
+    files: Files,
+    /// Whether the run log gets it even if it succeeds without quarantined rows.
+    pub(crate) is_logged: bool,
+}
+
+/// The part of one source.
+pub(super) struct SourceBatch {
+    pub(super) node: NodeId,
+    pub(super) name: String,
+    pub(super) source: Mutex<Option<OpenSource>>,
+    pub(super) repeated: Option<Repeated>,
+    pub(super) rejected: Vec<(Rejection, Rows)>,
+    /// The drift, and the records that were skipped.
+    pub(super) notes: Vec<String>,
+    pub(super) stage: StageRecord,
+    pub(super) read: u64,
+    pub(super) late: u64,
+}
+
+/// Why a row goes to the quarantine because of its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rejection {
+    Late,
+    Future,
+}
+
+impl Rejection {
+    pub(super) fn rule(self) -> &'static str {
+        if self == Self::Late { "late" } else { "future" }
+    }
+
+    pub(super) fn title(self) -> &'static str {
+        if self == Self::Late { "the row arrives before its window is closed" } else { "the event time is not in the future" }
+    }
+
+    fn error(self) -> &'static str {
+        if self == Self::Late {
+            "the watermark had passed a window that needs the row"
+        } else {
+            "it is more than a day after the row was read"
+        }
+    }
+}
+
+/// The rows of a source that an earlier batch has had too, because windows overlap or a join needs them again.
+#[derive(Debug, Clone)]
+pub(crate) struct Repeated {
+    pub(super) column: String,
+    /// In microseconds.
+    pub(super) before: i64,
+}
+
+impl Repeated {
+    pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<BooleanBuffer, EngineError> {
+        Ok(times(batch, &self.column)?.0.into_iter().map(|time| time != UNTIMED && time < self.before).collect())
+    }
+}
+
+impl StreamBatch {
+    pub(super) fn new(sources: Vec<SourceBatch>, record: StreamRecord, change: PositionChange, files: Files) -> Self {
+        Self { sources, record, change, files, is_logged: true }
+    }
+
+    /// `None` for a source that each batch reads as a whole.
+    pub(crate) fn take_source(&self, node: NodeId) -> Option<OpenSource> {
+        lock(&self.sources.iter().find(|source| source.node == node)?.source).take()
+    }
+
+    pub(crate) fn repeated(&self, node: NodeId) -> Option<Repeated> {
+        self.sources.iter().find(|source| source.node == node)?.repeated.clone()
+    }
+
+    /// Quarantines the rows that are late or from the future.
+    pub(crate) fn quarantine(&self, pipeline: &Pipeline, context: &RunContext, writer: &QuarantineWriter) -> Result<(), EngineError> {
+        for source in &self.sources {
+            let sensitive = pipeline.nodes.get(source.node.index()).into_iter().flat_map(|node| node.sensitive.iter().cloned()).collect();
+            for (why, rows) in &source.rejected {
+                let reasons =
+                    |_| vec![Reason { rule: why.rule().to_owned(), title: why.title().to_owned(), error: why.error().to_owned() }];
+                let mut builder = context.quarantine();
+                builder.push_rows(&source.stage.name, None, rows, &BooleanBuffer::new_set(rows.len()), &reasons, &sensitive)?;
+                // If the writer has stopped, the run fails with its error.
+                let _ = writer.sender().blocking_send(Quarantined { tree: 0, seq: 0, batch: builder.finish()? });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the counts of the gates, which come before all other stages.
+    pub(crate) fn add_stages(&self, record: &mut RunRecord) {
+        record.stages.splice(..0, self.sources.iter().map(|source| source.stage.clone()));
+        for source in &self.sources {
+            record.drift.extend(source.notes.iter().map(|note| DriftRecord { source: source.name.clone(), message: note.clone() }));
+        }
+    }
+
+    /// What the run publishes, and as which batch.
+    pub(crate) fn decide(&self, outputs: StagedOutputs, batch: Batch, context: &RunContext) -> Result<(StagedOutputs, Batch), EngineError> {
+        let outputs = self.files.complete(outputs, self.change.next.as_ref(), context)?;
+        // No batch of a stream repeats the one before, even if it has equal rows.
+        let identity = self.change.next.as_ref().map(|next| digest(blake3::hash(&next.bytes)));
+        let identity = identity.map(|digest| BatchRecord { inputs: digest.clone(), scenario: digest });
+        Ok((outputs, Batch { identity, position: Some(self.change.clone()), is_anew: false, ..batch }))
+    }
+}

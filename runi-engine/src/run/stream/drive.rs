@@ -1,0 +1,71 @@
+//! The loops around the steps of a stream.
+
+use super::Stream;
+use crate::error::{Blame, EngineError};
+use crate::run::{Progress, RunOptions, RunOutcome};
+use crate::runner::Event;
+use runi_model::ir::Pipeline;
+use runi_model::record::RunStatus;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// A stream that has caught up starts a step this often. So records that arrive in between share a commit.
+const TICK: Duration = Duration::from_millis(250);
+/// The longest time between two attempts after errors.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+
+/// Processes the records that are there now. Returns the outcome of the last batch, and adds the others to `earlier`.
+pub(crate) fn catch_up(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    on_event: &mut dyn FnMut(Event<'_>),
+    earlier: &mut Vec<RunOutcome>,
+) -> RunOutcome {
+    let mut stream = Stream::new(pipeline, options.clone(), false);
+    loop {
+        let mut starts = |options: &mut RunOptions| {
+            options.progress = Arc::new(Progress::of_new_run());
+            on_event(Event::Started { pipeline, progress: &options.progress });
+        };
+        let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else { continue };
+        on_event(Event::Finished(&outcome));
+        if !stream.is_behind() {
+            return outcome;
+        }
+        earlier.push(outcome);
+    }
+}
+
+/// Processes a stream until `options.interrupt` is set, or a batch fails for a reason that does not go away by itself. Returns who has to act
+/// in this case. `on_batch` gets each outcome, and after a failure the time until the next attempt, if there is one.
+pub fn follow(pipeline: &Pipeline, options: &RunOptions, on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>)) -> Option<Blame> {
+    let mut stream = Stream::new(pipeline, options.clone(), true);
+    let mut backoff = TICK;
+    while !options.interrupt.load(Relaxed) {
+        let started = Instant::now();
+        let mut until = started + TICK;
+        match stream.step(TICK, &mut |_| {}) {
+            Some(outcome) if outcome.record.status == RunStatus::Interrupted => break,
+            Some(outcome) if outcome.record.status == RunStatus::Failed => {
+                let blame = outcome.error.as_ref().map_or(Blame::Data, EngineError::blame);
+                if blame == Blame::Data {
+                    on_batch(outcome, None);
+                    return Some(blame);
+                }
+                backoff = (backoff * 2).min(LONGEST_WAIT);
+                until = Instant::now() + backoff;
+                on_batch(outcome, Some(backoff));
+            }
+            Some(outcome) => {
+                backoff = TICK;
+                on_batch(outcome, None);
+            }
+            None => {}
+        }
+        while !stream.is_behind() && Instant::now() < until && !options.interrupt.load(Relaxed) {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    None
+}

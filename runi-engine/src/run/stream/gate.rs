@@ -1,0 +1,200 @@
+//! Holds the rows of a source until their windows are complete.
+//!
+//! The gate knows the offset and the time of each row. The rows themselves are only a cache: those that do not fit into the memory are read
+//! again from their source, which also keeps their original text for the quarantine.
+
+use super::clock::{UNTIMED, micros};
+use super::input::{Part, take};
+use super::release::Released;
+use super::state::Ranges;
+use crate::batches::Footprint;
+use crate::error::EngineError;
+use crate::rows::{CellFailures, Rows};
+use crate::run::RunOptions;
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::buffer::Buffer;
+use arrow::row::{RowConverter, SortField};
+use runi_model::ir::WindowKind;
+use rustc_hash::{FxBuildHasher, FxHashMap};
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    /// The most rows that a source holds.
+    pub(super) rows: usize,
+    /// The most records that a source reads in one step.
+    pub(super) step: usize,
+    cache_bytes: usize,
+}
+
+impl Limits {
+    pub(super) fn new(options: &RunOptions, sources: usize) -> Self {
+        let memory = options.memory_limit / sources.max(1);
+        let rows = memory / 64;
+        Self { rows, step: options.stream.batch_records.min(rows / 4).max(1), cache_bytes: options.stream.cache_bytes.min(memory / 4) }
+    }
+}
+
+/// A row that waits.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Entry {
+    pub(super) offset: u64,
+    pub(super) time: i64,
+    /// See [`session_keys`].
+    pub(super) key: u32,
+    /// Its index in the cached batch.
+    pub(super) row: u32,
+}
+
+struct Chunk {
+    part: Part,
+    entries: Vec<Entry>,
+    earliest: i64,
+    cached: Option<Cached>,
+}
+
+struct Cached {
+    rows: Rows,
+    failures: Vec<CellFailures>,
+    buffers: Vec<Buffer>,
+}
+
+/// The rows that a batch gets.
+pub(super) enum Cut {
+    /// It gets those before `fed`. Later batches do not need those before `done`.
+    Before { fed: i64, done: i64 },
+    /// For each key, the last time of its complete sessions.
+    Sessions(FxHashMap<u32, i64>),
+}
+
+impl Cut {
+    /// Only the rows without a time.
+    pub(super) const NOTHING: Self = Self::Before { fed: UNTIMED + 1, done: UNTIMED + 1 };
+
+    fn feeds(&self, entry: &Entry) -> bool {
+        match self {
+            Self::Before { fed, .. } => entry.time < *fed,
+            Self::Sessions(last) => entry.time <= last.get(&entry.key).copied().unwrap_or(UNTIMED),
+        }
+    }
+
+    fn ends(&self, entry: &Entry) -> bool {
+        if let Self::Before { done, .. } = self { entry.time < *done } else { self.feeds(entry) }
+    }
+
+    fn touches(&self, chunk: &Chunk) -> bool {
+        if let Self::Before { fed, .. } = self { chunk.earliest < *fed } else { chunk.entries.iter().any(|entry| self.feeds(entry)) }
+    }
+}
+
+pub(super) struct Gate {
+    /// The chunks of each part are in the order of their offsets.
+    chunks: Vec<Chunk>,
+    len: usize,
+    memory: Footprint,
+    pub(super) limits: Limits,
+}
+
+impl Gate {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self { chunks: Vec::new(), len: 0, memory: Footprint::default(), limits }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn is_crowded(&self) -> bool {
+        self.len > self.limits.rows / 2
+    }
+
+    pub(super) fn hold(&mut self, part: Part, entries: Vec<Entry>, rows: Rows, failures: Vec<CellFailures>) {
+        let Some(earliest) = entries.iter().map(|entry| entry.time).min() else { return };
+        let cached = (self.memory.bytes() < self.limits.cache_bytes).then(|| Cached { buffers: rows.buffers(), rows, failures });
+        cached.iter().for_each(|cached| self.memory.add(&cached.buffers));
+        self.len += entries.len();
+        self.chunks.push(Chunk { part, entries, earliest, cached });
+    }
+
+    fn timed(&self) -> impl Iterator<Item = &Entry> {
+        self.chunks.iter().flat_map(|chunk| &chunk.entries).filter(|entry| entry.time != UNTIMED)
+    }
+
+    pub(super) fn latest(&self) -> Option<i64> {
+        self.timed().map(|entry| entry.time).max()
+    }
+
+    /// The rows for all windows that end at `closed` or before. `from` and `to` are those of a join.
+    pub(super) fn cut(&self, closed: i64, kind: &WindowKind, (from, to): (i64, i64)) -> Cut {
+        match kind {
+            WindowKind::Fixed { length, every } => {
+                let first_open = closed.saturating_add(micros(*every) - micros(*length));
+                Cut::Before { fed: closed.saturating_add(to).max(UNTIMED + 1), done: first_open.saturating_add(from).max(UNTIMED + 1) }
+            }
+            WindowKind::Session { gap, .. } => {
+                let mut events: Vec<(u32, i64)> =
+                    self.timed().filter(|entry| entry.time < closed).map(|entry| (entry.key, entry.time)).collect();
+                events.sort_unstable();
+                // Times are rounded, so rows that are exactly one gap apart wait together.
+                let sessions =
+                    events.chunk_by(|(key, time), (next_key, next)| key == next_key && *next <= time.saturating_add(micros(*gap)));
+                let complete = sessions.filter_map(<[_]>::last).filter(|(_, last)| last.saturating_add(micros(*gap)) < closed);
+                Cut::Sessions(complete.copied().collect())
+            }
+        }
+    }
+
+    pub(super) fn is_due(&self, cut: &Cut) -> bool {
+        self.chunks.iter().any(|chunk| cut.touches(chunk))
+    }
+
+    /// Returns the rows of a batch in the order of the source, and forgets those that no later batch needs.
+    pub(super) fn release(&mut self, cut: &Cut) -> Result<Vec<Released>, EngineError> {
+        let mut parts: BTreeMap<String, Vec<Released>> = BTreeMap::new();
+        for chunk in self.chunks.iter_mut().filter(|chunk| cut.touches(chunk)) {
+            let (released, fed) = (parts.entry(chunk.part.name()).or_default(), chunk.entries.iter().filter(|entry| cut.feeds(entry)));
+            if let Some(Cached { rows, failures, .. }) = &chunk.cached {
+                released.push(Released::Rows(take(rows, failures, fed.map(|entry| entry.row).collect())?));
+            } else if let Some(Released::Again(_, ranges)) = released.last_mut() {
+                fed.for_each(|entry| ranges.push(entry.offset));
+            } else {
+                let mut ranges = Ranges::default();
+                fed.for_each(|entry| ranges.push(entry.offset));
+                released.push(Released::Again(chunk.part.clone(), ranges));
+            }
+            self.len -= chunk.entries.len();
+            chunk.entries.retain(|entry| !cut.ends(entry));
+            chunk.entries.shrink_to_fit();
+            self.len += chunk.entries.len();
+            chunk.earliest = chunk.entries.iter().map(|entry| entry.time).min().unwrap_or(i64::MAX);
+        }
+        for chunk in self.chunks.extract_if(.., |chunk| chunk.entries.is_empty()) {
+            chunk.cached.iter().for_each(|cached| self.memory.remove(&cached.buffers));
+        }
+        Ok(parts.into_values().flatten().collect())
+    }
+
+    /// The records that wait, by the names of their parts.
+    pub(super) fn held(&self) -> BTreeMap<String, Ranges> {
+        let mut held: BTreeMap<String, Ranges> = BTreeMap::new();
+        for chunk in &self.chunks {
+            let ranges = held.entry(chunk.part.name()).or_default();
+            chunk.entries.iter().for_each(|entry| ranges.push(entry.offset));
+        }
+        held
+    }
+}
+
+/// A hash of the columns `by` of each row. Empty if all rows share their sessions. Rows with the same hash only wait for each other, and the plan
+/// still finds their own sessions. So floats, whose equal values can have different bits, are left out.
+pub(super) fn session_keys(batch: &RecordBatch, by: &[String]) -> Result<Vec<u32>, EngineError> {
+    let columns = by.iter().filter_map(|name| batch.column_by_name(name));
+    let columns: Vec<ArrayRef> = columns.filter(|column| !column.data_type().is_floating()).cloned().collect();
+    if columns.is_empty() {
+        return Ok(Vec::new());
+    }
+    let converter = RowConverter::new(columns.iter().map(|column| SortField::new(column.data_type().clone())).collect());
+    let rows = converter.and_then(|converter| converter.convert_columns(&columns)).map_err(EngineError::engine("cannot find sessions"))?;
+    Ok(rows.iter().map(|row| FxBuildHasher.hash_one(row.data()) as u32).collect())
+}

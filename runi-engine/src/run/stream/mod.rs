@@ -1,0 +1,282 @@
+//! Streams: a loop of ordinary runs of the same plan.
+//!
+//! ```text
+//! source   what one source has read, and what is new
+//! input    reads the records of a log or a directory
+//! gate     holds them until their windows are complete, and finds those that are late
+//! clock    decides when this is: the watermark
+//! release  hands the rows to a run, as if they were its source
+//! batch    what else this run has to know
+//! outputs  the position in tables and directories, and the file of each batch
+//! state    what this position contains
+//! drive    the loops: until the present, or until a signal
+//! ```
+//!
+//! Only a commit changes the stored state. After any error, the state in memory is dropped and read again, as after a kill.
+
+mod batch;
+mod clock;
+mod drive;
+mod gate;
+mod input;
+mod outputs;
+mod release;
+mod source;
+mod state;
+
+pub(super) use batch::{POSITION, Repeated, StreamBatch};
+pub(crate) use drive::catch_up;
+pub use drive::follow;
+pub(super) use state::State;
+
+use super::{RunOptions, RunOutcome, recover, run_batch};
+use crate::error::EngineError;
+use clock::{Now, closed_by, micros};
+use gate::{Cut, Limits};
+use outputs::Outputs;
+use runi_model::ir::{NodeKind, Pipeline, StreamWindow, WindowKind};
+use runi_model::record::{RunStatus, StreamRecord};
+use runi_model::types::{DataType, TimeUnit};
+use source::Source;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Clone)]
+pub struct StreamOptions {
+    /// Whether all windows are closed after the records that are there now.
+    pub closes: bool,
+    /// Whether a stream goes on although records are gone, or its state does not fit its scenario.
+    pub accepts_gaps: bool,
+    /// The most records that a source reads for one batch. A file is never split.
+    pub batch_records: usize,
+    /// The most memory for held rows, in bytes. Further rows are read again when their windows are complete.
+    pub cache_bytes: usize,
+}
+
+impl Default for StreamOptions {
+    fn default() -> Self {
+        Self { closes: false, accepts_gaps: false, batch_records: 500_000, cache_bytes: usize::MAX }
+    }
+}
+
+/// A stream that follows commits what it has read at least this often. It adds an uneventful batch to the run log at most this often.
+const HEARTBEAT: Duration = Duration::from_secs(60);
+
+/// A stream that can make one batch after another. [`follow`] and [`run`](super::run) are loops around it.
+pub struct Stream<'p> {
+    pipeline: &'p Pipeline,
+    options: RunOptions,
+    follows: bool,
+    /// `None` before the first step, and after an error.
+    open: Option<Open<'p>>,
+    logged: Option<Instant>,
+}
+
+struct Open<'p> {
+    window: Option<&'p StreamWindow>,
+    outputs: Outputs,
+    sources: Vec<Source>,
+    committed: State,
+    committed_at: Instant,
+    /// All windows that end at this time or before are written. In microseconds.
+    closed: Option<i64>,
+    watermark: Option<i64>,
+    /// Whether the stored state must be replaced, even without new rows.
+    must_commit: bool,
+    /// When it began to follow, in microseconds. No partition can have been idle before.
+    since: i64,
+}
+
+impl<'p> Stream<'p> {
+    /// If it `follows`, each step looks for new records. Otherwise it only reads those that its first step finds.
+    #[must_use]
+    pub fn new(pipeline: &'p Pipeline, options: RunOptions, follows: bool) -> Self {
+        Self { pipeline, options, follows, open: None, logged: None }
+    }
+
+    /// Whether it knows of records that it has not read yet.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.open.as_ref().is_some_and(Open::is_behind)
+    }
+
+    /// Reads some records, and runs a batch if rows are ready. `starts` is called before, and can change the options of this run. `wait` is
+    /// how long a log may wait for new records.
+    pub fn step(&mut self, wait: Duration, starts: &mut dyn FnMut(&mut RunOptions)) -> Option<RunOutcome> {
+        let prepared = self.prepare(wait).transpose()?;
+        let mut options = self.options.clone();
+        starts(&mut options);
+        let (pipeline, batch) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                self.open = None;
+                return Some(run_batch(self.pipeline, &options, Err(error)));
+            }
+        };
+        let outcome = run_batch(&pipeline, &options, Ok(Some(Arc::clone(&batch))));
+        if batch.is_logged {
+            self.logged = Some(Instant::now());
+        }
+        self.open.take_if(|_| outcome.record.status != RunStatus::Succeeded);
+        if let Some(open) = &mut self.open {
+            open.outputs.committed(&batch, self.pipeline, &self.options);
+            // Later gaps are news to the user.
+            self.options.stream.accepts_gaps = false;
+        }
+        Some(outcome)
+    }
+
+    fn prepare(&mut self, wait: Duration) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
+        let Self { pipeline, options, follows, .. } = &*self;
+        if options.interrupt.load(Relaxed) {
+            return Err(EngineError::Interrupted);
+        }
+        let is_new = self.open.is_none();
+        let open = match &mut self.open {
+            Some(open) => open,
+            none => none.insert(Open::new(pipeline, options, *follows)?),
+        };
+        if *follows && !is_new {
+            let mut wait = if open.is_behind() { Duration::ZERO } else { wait };
+            open.sources.iter_mut().try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
+        }
+        let now = Now::new();
+        open.read(now)?;
+        let is_last = !follows && !open.is_behind();
+        let before = open.closed;
+        let cuts = open.advance(now, is_last && options.stream.closes);
+        let has_read = open.sources.iter().any(Source::has_read);
+        let is_due = open.must_commit || open.sources.iter().zip(&cuts).any(|(source, cut)| source.is_due(cut));
+        let commits = is_due || has_read && (is_last || open.committed_at.elapsed() >= HEARTBEAT);
+        if !commits && !is_last {
+            return Ok(None);
+        }
+        let is_logged = commits && (!follows || self.logged.is_none_or(|logged| logged.elapsed() >= HEARTBEAT));
+        let (pipeline, mut batch) = open.release(pipeline, &cuts, before, commits)?;
+        batch.is_logged = is_logged;
+        Ok(Some((pipeline, Arc::new(batch))))
+    }
+}
+
+impl<'p> Open<'p> {
+    /// Asks the outputs where the stream stands, and reads the held records again.
+    fn new(pipeline: &'p Pipeline, options: &RunOptions, follows: bool) -> Result<Self, EngineError> {
+        let stream = pipeline.stream.as_ref().ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
+        recover(pipeline, options)?;
+        let (outputs, committed) = Outputs::find(pipeline, options)?;
+        let (state, is_changed) = committed.clone().fitted(pipeline, stream, outputs.is_later(), options.stream.accepts_gaps)?;
+        let limits = Limits::new(options, stream.sources.len());
+        let mut sources = Vec::new();
+        for (source, stored) in stream.sources.iter().zip(state.sources) {
+            sources.push(Source::open(pipeline, source, stream.window.as_ref(), stored, limits, options)?);
+        }
+        Ok(Self {
+            window: stream.window.as_ref(),
+            must_commit: is_changed || outputs.is_ahead,
+            outputs,
+            sources,
+            committed,
+            committed_at: Instant::now(),
+            closed: state.closed,
+            watermark: state.closed,
+            since: if follows { Now::new().0 } else { i64::MIN },
+        })
+    }
+
+    fn is_behind(&self) -> bool {
+        self.sources.iter().any(|source| source.lag() > 0)
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.sources.iter().any(|source| source.gate.is_crowded())
+    }
+
+    fn read(&mut self, now: Now) -> Result<(), EngineError> {
+        // If many rows wait, only the partitions that they wait for go on.
+        let behind = self.sources.iter().flat_map(Source::clocks).filter(|(_, is_behind)| *is_behind);
+        let slowest = behind.map(|(clock, _)| clock.newest).min().filter(|_| self.is_crowded());
+        self.sources.iter_mut().try_for_each(|source| source.read(slowest, self.closed, now))
+    }
+
+    /// Moves the watermark. Returns the rows that this releases, for each source.
+    fn advance(&mut self, now: Now, closes_all: bool) -> Vec<Cut> {
+        let Some(window) = self.window else { return self.sources.iter().map(|_| Cut::NOTHING).collect() };
+        let is_crowded = self.is_crowded();
+        // Files are in no order of time, so a later one may have the first rows.
+        let waits = !is_crowded && self.sources.iter().any(Source::has_unread_files);
+        let idle = if is_crowded && self.is_behind() { 0 } else { micros(window.idle) };
+        let present = clock::present(self.sources.iter().flat_map(Source::clocks), idle, self.since, now).filter(|_| !waits);
+        // A row also waits for the later rows that it can be joined with.
+        let ahead = self.sources.iter().map(|source| source.reach().1).fold(0, i64::max);
+        let mut watermark = present.map(|present| present.saturating_sub(micros(window.watermark)).saturating_sub(ahead));
+        if closes_all {
+            let last = self.sources.iter().filter_map(|source| Some(source.gate.latest()?.saturating_sub(source.reach().0))).max();
+            watermark = watermark.max(last.map(|last| clock::after_windows_of(last, &window.kind)));
+        }
+        self.watermark = self.watermark.max(watermark);
+        let closed = self.watermark.map(|watermark| closed_by(watermark, &window.kind)).filter(|closed| Some(*closed) > self.closed);
+        self.closed = self.closed.max(closed);
+        self.sources
+            .iter()
+            .map(|source| closed.map_or(Cut::NOTHING, |closed| source.gate.cut(closed, &window.kind, source.reach())))
+            .collect()
+    }
+
+    /// Takes the rows of a batch. `before` is where the windows were closed until this step.
+    fn release(
+        &mut self,
+        pipeline: &Pipeline,
+        cuts: &[Cut],
+        before: Option<i64>,
+        commits: bool,
+    ) -> Result<(Pipeline, StreamBatch), EngineError> {
+        let slides = self.window.filter(|window| matches!(window.kind, WindowKind::Fixed { length, every } if length != every));
+        let repeats = before.filter(|_| self.window.is_some_and(|window| matches!(window.kind, WindowKind::Fixed { .. })));
+        let sources = self.sources.iter_mut().zip(cuts).map(|(source, cut)| source.release(cut, repeats)).collect::<Result<Vec<_>, _>>()?;
+        let after = State {
+            batches: self.committed.batches + u64::from(commits),
+            read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
+            late: self.committed.late + sources.iter().map(|source| source.late).sum::<u64>(),
+            shape: pipeline.stream.as_ref().map(state::shape).unwrap_or_default(),
+            closed: self.closed,
+            sources: self.sources.iter().map(Source::state).collect(),
+        };
+        let record = StreamRecord {
+            batches: after.batches,
+            read: after.read,
+            late: after.late,
+            held: self.sources.iter().map(|source| source.gate.len() as u64).sum(),
+            lag: self.sources.iter().map(Source::lag).sum(),
+            watermark_ms: self.watermark.map(|watermark| watermark.div_euclid(1_000)),
+            at_least_once: outputs::at_least_once(pipeline).map(|sink| sink.name.clone()).collect(),
+        };
+        let mut pipeline = pipeline.clone();
+        let files = self.outputs.name_files(&mut pipeline, self.committed.batches + 1);
+        if let Some((window, closed)) = slides.zip(self.closed) {
+            keep_windows(&mut pipeline, &window.node, before, closed);
+        }
+        let states = commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
+        (self.must_commit, self.committed_at) = (false, Instant::now());
+        Ok((pipeline, StreamBatch::new(sources, record, self.outputs.change(states)?, files)))
+    }
+}
+
+/// Lets a sliding window return only the windows that end after `before`, and not after `closed`. Its rows are also in other windows.
+fn keep_windows(pipeline: &mut Pipeline, name: &str, before: Option<i64>, closed: i64) {
+    let Some(node) = pipeline.nodes.iter_mut().find(|node| node.name == name) else { return };
+    let (NodeKind::Query(query), Some(DataType::Timestamp { unit, .. })) =
+        (&mut node.kind, node.schema.get("window_end").map(|end| &end.ty))
+    else {
+        return;
+    };
+    let ticks = |micros: i64| match unit {
+        TimeUnit::Second => micros.div_euclid(1_000_000),
+        TimeUnit::Millisecond => micros.div_euclid(1_000),
+        TimeUnit::Microsecond => micros,
+        TimeUnit::Nanosecond => micros.saturating_mul(1_000),
+    };
+    let end = "arrow_cast(window_end, 'Int64')";
+    let after = before.map(|before| format!(" and {end} > {}", ticks(before))).unwrap_or_default();
+    query.sql = format!("select * from ({}) as \"#all\" where {end} <= {}{after}", query.sql, ticks(closed));
+}

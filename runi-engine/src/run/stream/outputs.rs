@@ -1,0 +1,192 @@
+//! The outputs of a stream, which also keep its position.
+//!
+//! A table stores the position in the commit of its rows. A directory gets a file with the number of the batch, and then a file with the
+//! position, both in the one decision of the run. If a batch is made again, it has the same number, so its file replaces that of the first try.
+
+use super::batch::{POSITION, StagedOutputs, StreamBatch};
+use super::state::State;
+use crate::connector::NOTES;
+use crate::error::EngineError;
+use crate::quarantine::default_sink;
+use crate::run::context::RunContext;
+use crate::run::position::{Position, agree, stored};
+use crate::run::{RunOptions, series};
+use crate::sink::{ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, Task};
+use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode, WriteMode};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// After this many batches, the small files of a Delta table are combined. Otherwise each commit would take longer than the one before.
+const COMPACT_AFTER: u64 = 100;
+
+pub(super) struct Outputs {
+    /// The position from which the next batch starts.
+    id: i64,
+    /// The position that each output has, by the name of its sink.
+    found: BTreeMap<String, i64>,
+    /// Whether an output has a batch that the others lack. The next batch replaces it.
+    pub(super) is_ahead: bool,
+    /// Tells the files of this stream from those of others in the same directory.
+    mark: String,
+    positions: Vec<PositionFile>,
+}
+
+#[derive(Clone)]
+struct PositionFile {
+    sink: String,
+    location: Location,
+    /// Where it is on the disk.
+    path: PathBuf,
+    /// The position that it had when the stream last saw it.
+    id: i64,
+}
+
+/// The files that one batch writes.
+pub(super) struct Files {
+    /// The sinks that get a file with its number.
+    numbered: BTreeSet<String>,
+    positions: Vec<PositionFile>,
+}
+
+/// The sinks that cannot store a position with their rows.
+pub(super) fn at_least_once(pipeline: &Pipeline) -> impl Iterator<Item = &SinkNode> {
+    pipeline.sinks.iter().filter(|sink| !has_position(sink))
+}
+
+fn has_position(sink: &SinkNode) -> bool {
+    sink.location.format.is_table() || sink.adds_files()
+}
+
+impl Outputs {
+    /// Finds the newest state that all outputs have reached.
+    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions) -> Result<(Self, State), EngineError> {
+        let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes()).to_hex().chars().take(12).collect();
+        // If no output can keep the position, the workspace does.
+        let needs_own = !pipeline.sinks.iter().any(|sink| has_position(sink) && sink.route != Route::Invalid);
+        let own = at_least_once(pipeline).next().filter(|_| needs_own);
+        let (mut tables, mut positions) = (Vec::new(), Vec::new());
+        for sink in pipeline.sinks.iter().filter(|sink| has_position(sink)).chain(own) {
+            if sink.location.format.is_table() {
+                tables.push((sink, stored(pipeline, sink, options)?));
+                continue;
+            }
+            let directory = if sink.adds_files() {
+                format!("{}/{NOTES}", sink.location.path.trim_end_matches('/'))
+            } else {
+                format!("{}/streams", runi_state::DIRECTORY)
+            };
+            let location = Location::new(format!("{directory}/position-{mark}"), Format::json());
+            let written = options.connectors.written(&location);
+            if written.scheme().is_some() {
+                return Err(EngineError::sink(&sink.name, "a stream can only add files to a local directory; write `type=delta`"));
+            }
+            let path = options.root.join(&written.path);
+            let position = read_position(&path, &sink.name)?;
+            positions.push(PositionFile { sink: sink.name.clone(), location, path, id: position.id });
+            tables.push((sink, position));
+        }
+        let (id, found) = agree(&mut tables, true)?;
+        let is_ahead = tables.iter().any(|(_, position)| position.id != id);
+        let states = tables
+            .into_iter()
+            .find_map(|(_, position)| position.stream.map(|(before, after)| if position.id == id { after } else { before }));
+        Ok((Self { id, found, is_ahead, mark, positions }, states.unwrap_or_default()))
+    }
+
+    /// Whether earlier runs have read something.
+    pub(super) fn is_later(&self) -> bool {
+        self.id != NO_POSITION
+    }
+
+    /// Lets the sinks with a directory write the file of this batch.
+    pub(super) fn name_files(&self, pipeline: &mut Pipeline, number: u64) -> Files {
+        let mut numbered = BTreeSet::new();
+        for sink in pipeline.sinks.iter_mut().filter(|sink| sink.adds_files()) {
+            let name = sink.location.partition_file().unwrap_or_default();
+            let extension = name.split_once('.').map_or("", |(_, extension)| extension);
+            sink.location.path = format!("{}/part-{}-{number:010}.{extension}", sink.location.path.trim_end_matches('/'), self.mark);
+            sink.mode = WriteMode::OVERWRITE;
+            numbered.insert(sink.name.clone());
+        }
+        Files { numbered, positions: self.positions.clone() }
+    }
+
+    /// `states` are those before and after the batch. Without them, nothing is committed.
+    pub(super) fn change(&self, states: Option<(State, State)>) -> Result<PositionChange, EngineError> {
+        let next = states.map(|(before, after)| Position::of_stream(self.id, before, after)).transpose()?;
+        Ok(PositionChange { start: self.id, found: self.found.clone(), refilled: BTreeSet::new(), is_idle: next.is_none(), next })
+    }
+
+    /// Notes that all outputs have got a batch, and looks after the tables.
+    pub(super) fn committed(&mut self, batch: &StreamBatch, pipeline: &Pipeline, options: &RunOptions) {
+        let Some(NewPosition { id, .. }) = batch.change.next else { return };
+        self.id = id;
+        self.found = pipeline.sinks.iter().map(|sink| (sink.name.clone(), id)).collect();
+        self.positions.iter_mut().for_each(|file| file.id = id);
+        let is_due = batch.record.batches.is_multiple_of(COMPACT_AFTER);
+        for sink in pipeline.sinks.iter().filter(|sink| is_due && sink.location.format == Format::Delta) {
+            let location = options.connectors.written(&sink.location);
+            let path = if location.scheme().is_some() { PathBuf::from(&location.path) } else { options.root.join(&location.path) };
+            let table = ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
+            // The rows are right without it, and the next one does its work.
+            if let Err(error) = table.and_then(|table| table.carry_out(Task::Compact)) {
+                tracing::warn!(sink = sink.name, %error, "cannot combine the files of a table");
+            }
+        }
+    }
+}
+
+impl Files {
+    /// Leaves out the empty files, and adds those with the position.
+    pub(super) fn complete(
+        &self,
+        mut outputs: StagedOutputs,
+        next: Option<&NewPosition>,
+        context: &RunContext,
+    ) -> Result<StagedOutputs, EngineError> {
+        outputs.retain(|(sink, output)| {
+            let published = output.published();
+            // An earlier try of this batch may have had rows.
+            !self.numbered.contains(sink) || published.rows > 0 || next.is_some() && published.path.exists()
+        });
+        let Some(next) = next else { return Ok(outputs) };
+        let text: ArrayRef = Arc::new(StringViewArray::from(vec![BASE64_STANDARD.encode(&next.bytes)]));
+        let row = RecordBatch::try_from_iter([("position", text)]).map_err(EngineError::engine("cannot store what the run has read"))?;
+        for file in &self.positions {
+            let sink = SinkNode { name: file.sink.clone(), ..default_sink(file.location.clone()) };
+            let mut output =
+                context.connectors.write(&SinkSpec::of(&sink, row.schema(), &context.root, &context.run_id, &context.interrupt))?;
+            // No other run can change it now, until this one has published.
+            if read_position(&file.path, &file.sink)?.id != file.id {
+                return Err(EngineError::sink(
+                    &file.sink,
+                    "another run has written to it since this one started; run again to go on from there",
+                ));
+            }
+            output.write(&row)?;
+            outputs.push((POSITION.to_owned(), output.finish()?));
+        }
+        Ok(outputs)
+    }
+}
+
+fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
+    #[derive(Deserialize)]
+    struct Row {
+        position: String,
+    }
+    // A pipe or a device would never end.
+    let text = match path.symlink_metadata().and_then(|found| if found.is_file() { std::fs::read(path) } else { Ok(Vec::new()) }) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(Position::default()),
+        text => text.map_err(EngineError::io("read", path))?,
+    };
+    let bytes = serde_json::from_slice::<Row>(&text).ok().and_then(|row| BASE64_STANDARD.decode(row.position).ok());
+    bytes.and_then(|bytes| Position::decode(&bytes).ok()).ok_or_else(|| {
+        EngineError::sink(sink, format!("its position `{}` is damaged; restore it, or delete the outputs to start anew", path.display()))
+    })
+}

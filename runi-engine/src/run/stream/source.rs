@@ -1,0 +1,385 @@
+//! One source of a stream: what it has read, what is new, and what it has counted since the last batch.
+
+use super::batch::{Rejection, Repeated, SourceBatch};
+use super::clock::{Clock, DAY, Now, UNTIMED, times};
+use super::gate::{Cut, Entry, Gate, Limits, session_keys};
+use super::input::{Again, Batches, Input, Part, offsets, origins, take};
+use super::release::{self, Released};
+use super::state::{Ranges, SeenFile, SourceState};
+use crate::connector::{DataFile, Offsets};
+use crate::digest;
+use crate::error::EngineError;
+use crate::quarantine::SourcePrivacy;
+use crate::rows::Rows;
+use crate::run::RunOptions;
+use crate::source::{Decoded, InputFile, content};
+use runi_model::contract::OnFail;
+use runi_model::ir::{EventTime, NodeId, NodeKind, Pipeline, StreamSource, StreamWindow, WindowKind};
+use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The size that a record in a file is assumed to have, to limit a step.
+const RECORD_BYTES: u64 = 64;
+
+pub(super) struct Source {
+    node: NodeId,
+    input: Arc<Input>,
+    time: Option<EventTime>,
+    /// The columns that separate sessions.
+    by: Vec<String>,
+    filters_late: bool,
+    privacy: SourcePrivacy,
+    /// Without `held`, which the gate knows.
+    state: SourceState,
+    pub(super) gate: Gate,
+    /// What the log had when it was last asked.
+    available: Offsets,
+    unread: VecDeque<DataFile>,
+    news: News,
+}
+
+/// What has happened since the last batch.
+#[derive(Default)]
+struct News {
+    held_before: u64,
+    read: u64,
+    inputs: Vec<InputFile>,
+    filtered: u64,
+    rejected: Vec<(Rejection, Rows)>,
+    /// Batches that only have malformed records.
+    malformed: Vec<Decoded>,
+    drift: BTreeSet<String>,
+    gaps: Vec<String>,
+}
+
+impl Source {
+    /// Connects, and reads the held records again.
+    pub(super) fn open(
+        pipeline: &Pipeline,
+        source: &StreamSource,
+        window: Option<&StreamWindow>,
+        mut state: SourceState,
+        limits: Limits,
+        options: &RunOptions,
+    ) -> Result<Self, EngineError> {
+        let found = pipeline.nodes.iter().find(|node| node.name == source.name).and_then(|node| match &node.kind {
+            NodeKind::Source(source) => Some((node.id, source.location.clone(), source.contract.clone()?)),
+            NodeKind::Rows(_) | NodeKind::Query(_) => None,
+        });
+        let (node, location, binding) =
+            found.ok_or_else(|| EngineError::bug("cannot read a stream", "a source or its contract is missing"))?;
+        let (key, root) = (options.connectors.key(&location)?, options.root.clone());
+        let mut input = Input { slug: pipeline.slug.clone(), name: source.name.clone(), location, binding, root, key, log: None };
+        input.log = options.connectors.log(&input.spec())?;
+        let held = std::mem::take(&mut state.held);
+        let mut source = Self {
+            node,
+            input: Arc::new(input),
+            time: source.time.clone(),
+            by: if let Some(WindowKind::Session { by, .. }) = window.map(|window| &window.kind) { by.clone() } else { Vec::new() },
+            filters_late: window.is_some_and(|window| window.filters_late),
+            privacy: SourcePrivacy::new(pipeline),
+            state,
+            gate: Gate::new(limits),
+            available: Offsets::new(),
+            unread: VecDeque::new(),
+            news: News::default(),
+        };
+        source.look_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
+        source.news.held_before = source.gate.len() as u64;
+        Ok(source)
+    }
+
+    /// Finds out what is new.
+    pub(super) fn look(&mut self, wait: Duration, options: &RunOptions) -> Result<(), EngineError> {
+        self.look_and_restore(wait, BTreeMap::new(), false, options)
+    }
+
+    fn look_and_restore(
+        &mut self,
+        wait: Duration,
+        held: BTreeMap<String, Ranges>,
+        accepts_gaps: bool,
+        options: &RunOptions,
+    ) -> Result<(), EngineError> {
+        let mut gaps = Vec::new();
+        let parts = match self.input.log.clone() {
+            Some(log) => {
+                self.available = log.offsets(&self.available, wait)?;
+                self.compare_offsets(&mut gaps)
+            }
+            None => self.compare_files(options.connectors.files(&self.input.spec())?, &mut gaps)?,
+        };
+        let parts: BTreeMap<String, Part> = parts.into_iter().filter(|_| !held.is_empty()).map(|part| (part.name(), part)).collect();
+        for (name, ranges) in held {
+            let Some(part) = parts.get(&name) else {
+                let place = if self.input.log.is_some() { format!("partition {name}") } else { format!("`{name}`") };
+                gaps.push(format!("{place} has lost {} of the records that wait for their windows", ranges.count()));
+                continue;
+            };
+            let available = if let Part::Partition(partition) = part { self.available.get(partition).cloned() } else { None };
+            let mut again = Again::new(&self.input, part.clone(), ranges, available.unwrap_or(0..u64::MAX));
+            while let Some(decoded) = again.next_batch()? {
+                self.admit(part.clone(), decoded, None)?;
+            }
+            gaps.extend(again.missing());
+        }
+        if let Some(gap) = gaps.first().filter(|_| !accepts_gaps) {
+            return Err(self.input.gone(gap.clone()));
+        }
+        self.news.gaps.extend(gaps);
+        Ok(())
+    }
+
+    /// Returns the partitions whose earlier offsets still mean the same records.
+    fn compare_offsets(&mut self, gaps: &mut Vec<String>) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for (partition, available) in &self.available {
+            self.state.clocks.entry(*partition).or_default();
+            let next = self.state.next.entry(*partition).or_insert(available.start);
+            if *next > available.end {
+                gaps.push(format!("partition {partition} ends at offset {}, but the stream has read it up to {next}", available.end));
+                *next = available.start;
+                continue;
+            }
+            if *next < available.start {
+                gaps.push(format!("partition {partition} has lost the offsets {next} to {} before they were read", available.start - 1));
+                *next = available.start;
+            }
+            parts.push(Part::Partition(*partition));
+        }
+        parts
+    }
+
+    /// Returns the files that were read, and have not changed since.
+    fn compare_files(&mut self, files: Vec<DataFile>, gaps: &mut Vec<String>) -> Result<Vec<Part>, EngineError> {
+        let (now, mut parts) = (Now::new(), Vec::new());
+        self.state.clocks.entry(0).or_default();
+        self.state.files.values_mut().for_each(|seen| _ = seen.gone.get_or_insert(now.0));
+        self.unread.clear();
+        // An empty file may just have been created.
+        for file in files.into_iter().filter(|file| file.bytes > 0) {
+            if self.privacy.shown_path(&self.input.name, &file.name) != *file.name {
+                let why = "has sensitive values in its paths, which the position of a stream would show; write them into the files instead";
+                return Err(self.input.spec().bad_input(&self.input.location.path, why));
+            }
+            let Some(seen) = self.state.files.get_mut(&*file.name) else {
+                self.unread.push_back(file);
+                continue;
+            };
+            let changed = changed(&file);
+            let is_untouched = seen.bytes == file.bytes && changed.is_some() && seen.changed == changed;
+            let digest = if is_untouched { seen.digest.clone() } else { content(&file)? };
+            let is_same = digest == seen.digest;
+            *seen = SeenFile { bytes: file.bytes, digest, changed, gone: None };
+            if is_same {
+                parts.push(Part::File(file));
+            } else {
+                gaps.push(format!("`{}` has changed after the stream has read it", file.name));
+            }
+        }
+        // A directory that is missing for a while must not make its files new.
+        let forgets = !parts.is_empty() || !self.unread.is_empty();
+        self.state.files.retain(|_, seen| !forgets || seen.gone.is_none_or(|gone| now.0.saturating_sub(gone) < DAY));
+        Ok(parts)
+    }
+
+    fn unread_of(&self, partition: i32) -> u64 {
+        let next = self.state.next.get(&partition);
+        self.available.get(&partition).zip(next).map_or(self.unread.len() as u64, |(available, next)| available.end.saturating_sub(*next))
+    }
+
+    /// The records or files that it knows of, and has not read.
+    pub(super) fn lag(&self) -> u64 {
+        self.state.clocks.keys().map(|partition| self.unread_of(*partition)).sum()
+    }
+
+    pub(super) fn has_unread_files(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// The clock of each partition, and whether it has unread records.
+    pub(super) fn clocks(&self) -> impl Iterator<Item = (Clock, bool)> {
+        self.state.clocks.iter().map(|(partition, clock)| (*clock, self.unread_of(*partition) > 0))
+    }
+
+    /// `from` and `to` of its [`EventTime`].
+    pub(super) fn reach(&self) -> (i64, i64) {
+        self.time.as_ref().map_or((0, 0), |time| (time.from, time.to))
+    }
+
+    /// Reads some of the new records. With `slowest`, it leaves out the partitions that have come further.
+    pub(super) fn read(&mut self, slowest: Option<Option<i64>>, closed: Option<i64>, now: Now) -> Result<(), EngineError> {
+        let clocks = self.state.clocks.iter().filter(|(_, clock)| slowest.is_none_or(|slowest| clock.newest <= slowest));
+        let behind: Vec<i32> = clocks.map(|(partition, _)| *partition).filter(|partition| self.unread_of(*partition) > 0).collect();
+        if behind.is_empty() {
+            return Ok(());
+        }
+        let step = self.gate.limits.step as u64;
+        if self.input.log.is_none() {
+            let (mut files, mut bytes) = (BTreeMap::new(), 0);
+            while bytes < step.saturating_mul(RECORD_BYTES)
+                && let Some(file) = self.unread.pop_front()
+            {
+                bytes += file.bytes;
+                files.insert(Arc::clone(&file.name), file);
+            }
+            let batches = self.input.read_files(files.values().cloned().collect())?;
+            for read in self.admit_all(batches, &files, closed, now)? {
+                let changed = files.get(read.path.as_str()).and_then(changed);
+                self.state
+                    .files
+                    .insert(read.path.clone(), SeenFile { bytes: read.bytes, digest: read.digest.clone(), changed, gone: None });
+                self.news.inputs.push(read);
+            }
+            return Ok(());
+        }
+        let share = (step / behind.len() as u64).max(1);
+        let range =
+            |partition: &i32| self.state.next.get(partition).map(|next| (*partition, *next..next + self.unread_of(*partition).min(share)));
+        let offsets: Offsets = behind.iter().filter_map(range).collect();
+        let read = self.admit_all(self.input.read_log(&offsets)?, &BTreeMap::new(), closed, now)?;
+        self.state.next.extend(offsets.into_iter().map(|(partition, range)| (partition, range.end)));
+        // A batch may follow thousands of steps, so a log is one input.
+        let all = self.news.inputs.pop().into_iter().chain(read).reduce(|all, more| InputFile {
+            bytes: all.bytes + more.bytes,
+            digest: digest(blake3::hash(format!("{}{}", all.digest, more.digest).as_bytes())),
+            records: all.records + more.records,
+            ..all
+        });
+        self.news.inputs.extend(all.map(|all| InputFile { path: self.input.location.path.clone(), ..all }));
+        Ok(())
+    }
+
+    fn admit_all(
+        &mut self,
+        mut batches: Batches,
+        files: &BTreeMap<Arc<str>, DataFile>,
+        closed: Option<i64>,
+        now: Now,
+    ) -> Result<Vec<InputFile>, EngineError> {
+        loop {
+            // An error may mean that the file is still being written. `check_unchanged` then returns a better one.
+            let next = batches.next_batch().or_else(|error| batches.source.reader.check_unchanged().and(Err(error)));
+            let Some(mut decoded) = next? else { break };
+            self.news.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
+            if !decoded.malformed.is_empty() {
+                let malformed = std::mem::take(&mut decoded.malformed);
+                let rows = Rows { batch: decoded.rows.batch.slice(0, 0), origin: None };
+                self.news.malformed.push(Decoded { rows, failures: Vec::new(), records: malformed.len() as u64, malformed });
+            }
+            if decoded.rows.is_empty() {
+                continue;
+            }
+            let origins = origins(&decoded.rows)?;
+            let partition = origins.chunk.raw.offset(origins.record(0)).map(|(partition, _)| Part::Partition(partition));
+            let part = partition.or_else(|| files.get(&origins.chunk.file).cloned().map(Part::File));
+            let part = part.ok_or_else(|| EngineError::bug("cannot read a stream", "its records have no offsets"))?;
+            self.admit(part, decoded, Some((closed, now)))?;
+        }
+        let read = batches.source.reader.finish()?;
+        self.news.drift.extend(batches.source.drift.iter().chain(&batches.source.reader.late_drift()).map(ToString::to_string));
+        Ok(read)
+    }
+
+    /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for rows that were held before.
+    fn admit(&mut self, part: Part, decoded: Decoded, arrival: Option<(Option<i64>, Now)>) -> Result<(), EngineError> {
+        let Decoded { rows, failures, .. } = decoded;
+        let (times, has_zone) = match &self.time {
+            Some(time) => times(&rows.batch, &time.column)?,
+            None => (vec![UNTIMED; rows.len()], false),
+        };
+        let (keys, to) = (session_keys(&rows.batch, &self.by)?, self.reach().1);
+        let clock = self.state.clocks.entry(if let Part::Partition(partition) = part { partition } else { 0 }).or_default();
+        let (mut entries, mut late, mut early) = (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
+        for ((row, offset), time) in (0..).zip(offsets(&rows)?).zip(times) {
+            if let Some((closed, now)) = arrival.filter(|_| time != UNTIMED) {
+                if now.is_far_before(time) {
+                    early.push(row);
+                    continue;
+                }
+                if closed.is_some_and(|closed| time < closed.saturating_add(to)) {
+                    late.push(row);
+                    continue;
+                }
+                clock.observe(time, has_zone, now);
+            }
+            entries.push(Entry { offset, time, key: keys.get(row as usize).copied().unwrap_or(0), row });
+        }
+        if self.filters_late {
+            self.news.filtered += std::mem::take(&mut late).len() as u64;
+        }
+        for (why, indices) in [(Rejection::Late, late), (Rejection::Future, early)].into_iter().filter(|(_, indices)| !indices.is_empty()) {
+            self.news.rejected.push((why, take(&rows, &[], indices)?.rows));
+        }
+        self.gate.hold(part, entries, rows, failures);
+        if self.gate.len() > self.gate.limits.rows {
+            return Err(EngineError::TooManyHeld { source_name: self.input.name.clone(), limit: self.gate.limits.rows });
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_read(&self) -> bool {
+        self.news.read > 0 || !self.news.inputs.is_empty()
+    }
+
+    /// Whether it has something for the outputs, or has skipped records.
+    pub(super) fn is_due(&self, cut: &Cut) -> bool {
+        !self.news.rejected.is_empty() || !self.news.malformed.is_empty() || !self.news.gaps.is_empty() || self.gate.is_due(cut)
+    }
+
+    /// `repeats` is where the windows were closed before, if a row can be in several batches.
+    pub(super) fn release(&mut self, cut: &Cut, repeats: Option<i64>) -> Result<SourceBatch, EngineError> {
+        let before = self.gate.len() as u64;
+        let mut released = self.gate.release(cut)?;
+        let held = self.gate.len() as u64;
+        let news = std::mem::replace(&mut self.news, News { held_before: held, ..News::default() });
+        let count =
+            |wanted: Rejection| news.rejected.iter().filter(|(why, _)| *why == wanted).map(|(_, rows)| rows.len() as u64).sum::<u64>();
+        let rule = |why: Rejection| RuleCount {
+            rule: why.rule().to_owned(),
+            title: why.title().to_owned(),
+            on_fail: OnFail::Quarantine,
+            rows: count(why),
+        };
+        let stage = StageRecord {
+            name: format!("{}#stream", self.input.name),
+            kind: StageKind::Rows,
+            rows_in: news.held_before + news.read,
+            passed: before - held + news.malformed.iter().map(|decoded| decoded.records).sum::<u64>(),
+            quarantined: count(Rejection::Late) + count(Rejection::Future),
+            filtered: self.filters_late.then(|| ClauseCount { clause: "late".to_owned(), rows: news.filtered }).into_iter().collect(),
+            consumed: 0,
+            held,
+            rules: [Rejection::Late, Rejection::Future].map(rule).into_iter().filter(|rule| rule.rows > 0).collect(),
+            busy_ms: 0,
+        };
+        let late = count(Rejection::Late) + news.filtered;
+        released.extend(news.malformed.into_iter().map(Released::Rows));
+        Ok(SourceBatch {
+            node: self.node,
+            source: Some(release::open(&self.input, released, news.inputs)).into(),
+            repeated: self
+                .time
+                .as_ref()
+                .zip(repeats)
+                .map(|(time, closed)| Repeated { column: time.column.clone(), before: closed.saturating_add(time.to) }),
+            rejected: news.rejected,
+            notes: news.gaps.into_iter().chain(news.drift).collect(),
+            name: self.input.name.clone(),
+            stage,
+            read: news.read,
+            late,
+        })
+    }
+
+    pub(super) fn state(&self) -> SourceState {
+        SourceState { held: self.gate.held(), ..self.state.clone() }
+    }
+}
+
+fn changed(file: &DataFile) -> Option<i64> {
+    i64::try_from(file.changed_at()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()
+}

@@ -1,0 +1,112 @@
+//! What the outputs of a stream store with each batch. It names records, but contains no rows.
+
+use super::clock::Clock;
+use crate::error::EngineError;
+use runi_model::ir::{NodeKind, Pipeline, Stream, StreamSource};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) batches: u64,
+    pub(super) read: u64,
+    pub(super) late: u64,
+    /// See [`shape`].
+    pub(super) shape: String,
+    /// All windows that end at this time or before are written. In microseconds.
+    pub(super) closed: Option<i64>,
+    pub(super) sources: Vec<SourceState>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct SourceState {
+    pub(super) name: String,
+    pub(super) path: String,
+    /// By partition. A directory has only the partition 0.
+    pub(super) clocks: BTreeMap<i32, Clock>,
+    /// The first offset of each partition that was not read.
+    pub(super) next: BTreeMap<i32, u64>,
+    /// The files that were read.
+    pub(super) files: BTreeMap<String, SeenFile>,
+    /// The records that wait, by their partition or file.
+    pub(super) held: BTreeMap<String, Ranges>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct SeenFile {
+    pub(super) bytes: u64,
+    pub(super) digest: String,
+    /// When it was last changed, in microseconds. If this is the same, its content is not compared.
+    pub(super) changed: Option<i64>,
+    /// When it was first missed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) gone: Option<i64>,
+}
+
+/// Offsets or numbers of records, as ascending ranges without their ends.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Ranges(pub(super) Vec<(u64, u64)>);
+
+impl Ranges {
+    /// Adds an offset that is greater than all others.
+    pub(super) fn push(&mut self, offset: u64) {
+        match self.0.last_mut() {
+            Some((_, end)) if *end == offset => *end += 1,
+            _ => self.0.push((offset, offset + 1)),
+        }
+    }
+
+    pub(super) fn contains(&self, offset: u64) -> bool {
+        self.0.get(self.0.partition_point(|(_, end)| *end <= offset)).is_some_and(|(start, _)| *start <= offset)
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.0.iter().map(|(start, end)| end.saturating_sub(*start)).fold(0, u64::saturating_add)
+    }
+}
+
+/// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
+pub(super) fn shape(stream: &Stream) -> String {
+    let times = stream.sources.iter().filter_map(|source| source.time.as_ref()).map(|time| (time.column.as_str(), time.from, time.to));
+    let mut times: Vec<_> = times.collect();
+    times.sort_unstable();
+    // Writing these values to memory cannot fail.
+    serde_json::to_string(&(stream.window.as_ref().map(|window| &window.kind), times)).unwrap_or_default()
+}
+
+impl State {
+    /// The state for the scenario as it is now, with one entry for each of its sources, and whether something of it is lost. `is_later` is whether
+    /// the outputs have a position.
+    pub(super) fn fitted(
+        mut self,
+        pipeline: &Pipeline,
+        stream: &Stream,
+        is_later: bool,
+        accepts_gaps: bool,
+    ) -> Result<(Self, bool), EngineError> {
+        let mut why = None;
+        if is_later && self.shape != shape(stream) {
+            why = Some("its window or the time of a join has changed".to_owned());
+            self.closed = None;
+        }
+        let mut stored = std::mem::take(&mut self.sources);
+        for StreamSource { name, .. } in &stream.sources {
+            let path = match pipeline.nodes.iter().find(|node| node.name == *name).map(|node| &node.kind) {
+                Some(NodeKind::Source(source)) => source.location.path.clone(),
+                _ => String::new(),
+            };
+            // A source may get another name, as long as it reads the same place.
+            let is_renamed = |old: &SourceState| stream.sources.iter().all(|source| source.name != old.name);
+            let found =
+                stored.iter().position(|old| old.path == path && (old.name == *name || is_renamed(old))).map(|at| stored.remove(at));
+            if found.is_none() && is_later {
+                why = Some(format!("earlier runs have not read `{path}` as a stream"));
+            }
+            self.sources.push(SourceState { name: name.clone(), path, ..found.unwrap_or_default() });
+        }
+        match why {
+            Some(why) if !accepts_gaps => Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why }),
+            why => Ok((self, why.is_some())),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! What a stream cannot have apart from steps: tags about whole inputs, keys that need all rows, and sinks that replace earlier batches.
+
+use super::column::find;
+use super::location::Mode;
+use super::scenario::ScenarioChecker;
+use super::since::Since;
+use super::sinks::CheckedSink;
+use super::stream::{Streaming, only_joined};
+use crate::ast::Sink;
+use runi_model::contract::{Contract, Duplicates};
+use runi_model::diagnostic::TextRange;
+use runi_model::diagnostics::streams::{not_in_stream, sink_of_stream, unbounded_step};
+use runi_model::ir::{ContractBinding, NodeKind, Route, SinkNode, WindowKind};
+use runi_model::sql::{Flow, Role, Unbounded};
+use std::sync::Arc;
+
+/// `inputs` has the view of each sink.
+pub(super) fn check(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink], inputs: &[Option<usize>]) {
+    let Some(streaming) = &checker.streaming else { return };
+    let rules = Rules { checker, streaming };
+    rules.tags();
+    rules.sources();
+    for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
+        let node = checker.views.get(*at).and_then(|view| checker.nodes.get(view.node.index()));
+        if let Some((binding, flow)) = node.and_then(|node| node.contract.as_ref()).zip(streaming.flow(*at)) {
+            rules.contract(&binding.contract, step.range, &|key| rules.is_bounded(flow, key));
+        }
+    }
+    for ((sink, checked), input) in checker.scenario.sinks.iter().zip(sinks).zip(inputs) {
+        if let Some(node) = &checked.node {
+            rules.sink(sink, checked, node, *input);
+        }
+    }
+}
+
+struct Rules<'r, 'w, 'a> {
+    checker: &'r ScenarioChecker<'w, 'a>,
+    streaming: &'r Streaming,
+}
+
+impl Rules<'_, '_, '_> {
+    fn refuse(&self, range: TextRange, message: &str, help: &str) {
+        self.checker.ctx.emit(not_in_stream(self.checker.ctx.place(range), message, help));
+    }
+
+    fn tags(&self) {
+        let scenario = self.checker.scenario;
+        if let Some(interval) = &scenario.interval {
+            self.refuse(interval.range, "a stream has no intervals", "remove `@interval`, and group the rows with `@window`");
+        }
+        for range in scenario.quality.iter().map(|quality| quality.range).chain(scenario.asserts.iter().map(|assert| assert.sql.range)) {
+            let help = "remove it; `@alert(on=invalid)` and the metrics show quarantined rows";
+            self.refuse(range, "this counts the rows of a whole input, which a stream never has", help);
+        }
+    }
+
+    fn sources(&self) {
+        let Self { checker, streaming } = self;
+        for (at, (source, endpoint)) in checker.scenario.sources.iter().zip(&checker.endpoints).enumerate() {
+            let name = source.view();
+            if endpoint.is_stream && endpoint.location.as_ref().is_some_and(|location| location.format.is_table()) {
+                self.refuse(source.range, "a table cannot be a stream", "write `since=` instead of `stream=true`");
+            } else if endpoint.previous
+                || matches!(endpoint.since, Some(Since::Column(_)))
+                || endpoint.since.is_some() && !endpoint.is_stream
+            {
+                let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
+                self.refuse(source.range, "a source of a stream is a stream itself, or each batch reads all of it", help);
+            }
+            let Some((flow, contract)) = streaming.flow(at).zip(self.contract_of(&name)) else { continue };
+            let time = streaming.stream.sources.iter().find(|source| source.name == name).and_then(|source| source.time.as_ref());
+            if *flow == Flow::Partner && time.is_none() {
+                // After an error in a step, its joins are not known.
+                if streaming.flows.iter().all(Option::is_some) {
+                    let Unbounded { why, help } = only_joined(&name);
+                    checker.ctx.emit(unbounded_step(checker.ctx.place(source.range), why, help));
+                }
+                continue;
+            }
+            let column = time.zip(checker.views.get(at)).and_then(|(time, view)| find(&view.cols, &time.column));
+            if let Some(col) = column.filter(|col| !col.value.is_empty()) {
+                let message = format!("the watermark would show values of `{}`, which is sensitive", col.column.name);
+                self.refuse(source.range, &message, "use an event time that is not sensitive");
+            }
+            // Records with the same time leave a source together, also if their windows slide.
+            let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() { by.as_slice() } else { &[] };
+            let needed: Vec<&String> = time.iter().flat_map(|time| by.iter().chain([&time.column])).collect();
+            self.references(&contract.contract, source.range);
+            let is_open = |key: &&[String]| endpoint.is_stream && (needed.is_empty() || needed.iter().any(|name| !key.contains(name)));
+            if let Some(key) = contract.contract.unique_columns().find(is_open) {
+                let all = key.iter().chain(needed.iter().copied().filter(|name| !key.contains(name))).map(String::as_str);
+                let help = match time {
+                    Some(_) => format!("add the event time to the key: `@key({})`", all.collect::<Vec<_>>().join(", ")),
+                    None => "add `@window(1m, on=COLUMN)`, and add this column to the key".to_owned(),
+                };
+                self.open_key(&contract.contract, key, source.range, help);
+            }
+        }
+    }
+
+    fn contract_of(&self, source: &str) -> Option<&Arc<ContractBinding>> {
+        match &self.checker.nodes.iter().find(|node| node.name == source)?.kind {
+            NodeKind::Source(source) => source.contract.as_ref(),
+            NodeKind::Rows(_) | NodeKind::Query(_) => None,
+        }
+    }
+
+    /// Whether rows with the same values in these columns are in the same batch.
+    fn is_bounded(&self, flow: &Flow, columns: &[String]) -> bool {
+        let Flow::Stream(roles) = flow else { return *flow == Flow::Table };
+        let roles: Vec<Role> = columns.iter().filter_map(|name| roles.get(name).copied()).collect();
+        self.streaming.kind().is_some_and(|kind| kind.is_bounded_by(&roles))
+    }
+
+    fn add_window(&self, to: &str) -> String {
+        match self.streaming.kind() {
+            Some(kind) => format!("add `{}` to {to}", kind.columns()),
+            None => format!("add `@window(1m, on=COLUMN)`, and add `window_start` to {to}"),
+        }
+    }
+
+    fn contract(&self, contract: &Contract, range: TextRange, is_checked: &dyn Fn(&[String]) -> bool) {
+        self.references(contract, range);
+        if let Some(key) = contract.unique_columns().find(|key| !is_checked(key)) {
+            self.open_key(contract, key, range, self.add_window("the key"));
+        }
+    }
+
+    fn open_key(&self, contract: &Contract, key: &[String], range: TextRange, help: String) {
+        let message = format!("the key `{}` of `{}` would have to be unique over the whole stream", key.join(", "), contract.name);
+        self.checker.ctx.emit(unbounded_step(self.checker.ctx.place(range), message, help));
+    }
+
+    fn references(&self, contract: &Contract, range: TextRange) {
+        for source in &self.streaming.stream.sources {
+            let Some(own) = self.contract_of(&source.name) else { continue };
+            if contract.references.iter().any(|reference| reference.contract == own.contract.name) {
+                let message = format!("`{}` refers to the rows of `{}`, which is a stream", contract.name, source.name);
+                self.refuse(range, &message, "remove the `@references`, and join the rows within a time");
+            }
+        }
+    }
+
+    fn sink(&self, sink: &Sink, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
+        let ctx = self.checker.ctx;
+        let refuse = |message: &str, help: &str| ctx.emit(sink_of_stream(ctx.place(sink.range), message, help));
+        let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
+        if !is_log && mode == Mode::Overwrite {
+            let help = "write `mode=append`; the path of a sink for files is then a directory, which gets a file for each batch";
+            return refuse("this sink would replace its rows with each batch", help);
+        }
+        if !is_log && !node.location.format.is_table() && !node.adds_files() {
+            let help = "write `type=delta`, or a local directory with `mode=append` and without `partition=`";
+            return refuse("these files cannot remember what a stream has read", help);
+        }
+        let Some(flow) = input.and_then(|at| self.streaming.flow(at)).filter(|_| node.route != Route::Invalid) else { return };
+        match flow {
+            Flow::Stream(_) => {}
+            Flow::Table => {
+                return refuse(
+                    "these rows do not come from the stream, so each batch would write them again",
+                    "write them in a scenario of their own",
+                );
+            }
+            Flow::Partner => {
+                return refuse("a second stream can only be joined with the rows of the window", "write it in a scenario of its own");
+            }
+        }
+        if mode == Mode::Replace && !self.is_bounded(flow, node.mode.key()) {
+            refuse("a batch would replace the rows of earlier ones", &self.add_window("`by=`"));
+        }
+        let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else { return };
+        // A merge keeps the last row of each key over all batches.
+        let keeps_last =
+            |columns: &[String]| contract.keys.iter().any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast);
+        let is_merged = |columns: &[String]| mode == Mode::Merge && node.mode.key() == columns && keeps_last(columns);
+        self.contract(contract, sink.range, &|key| self.is_bounded(flow, key) || is_merged(key));
+    }
+}

@@ -1,0 +1,34 @@
+//! Scenarios that cannot be streams, and streams that cannot go on.
+
+use crate::diagnostic::{Diagnostic, Place};
+
+codes! {
+    /// A step or a key that needs rows of several batches.
+    UNBOUNDED_STEP = "E0220", "unbounded-step", Error;
+    /// A sink that would lose or repeat rows with each batch.
+    SINK_OF_STREAM = "E0221", "sink-of-stream", Error;
+    /// A tag or an argument that only a batch can have.
+    NOT_IN_STREAM = "E0222", "not-in-stream", Error;
+    /// A log or a directory has lost records that a stream needs.
+    RECORDS_GONE = "E1801", "records-gone", Error;
+    /// The position of a stream does not fit its scenario any more.
+    STATE_NOT_KEPT = "E1802", "state-not-kept", Error;
+    TOO_MANY_HELD = "E1803", "too-many-held", Error;
+}
+
+const BATCHES: &str = "a stream runs as many small batches, which together must give the rows of one batch";
+
+#[must_use]
+pub fn unbounded_step(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(&UNBOUNDED_STEP, place, message).with_note(BATCHES).with_help(help)
+}
+
+#[must_use]
+pub fn sink_of_stream(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(&SINK_OF_STREAM, place, message).with_note(BATCHES).with_help(help)
+}
+
+#[must_use]
+pub fn not_in_stream(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(&NOT_IN_STREAM, place, message).with_help(help)
+}

@@ -1,0 +1,71 @@
+//! Streams: scenarios whose sources never end. They run as a series of small batches.
+
+use super::{SinkNode, WriteMode};
+use crate::scalar::Duration;
+use serde::{Deserialize, Serialize};
+
+/// How the sources of a stream hold their rows back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    /// The sources without an end. Each batch reads the other sources as a whole.
+    pub sources: Vec<StreamSource>,
+    /// Without a window, no row waits.
+    pub window: Option<StreamWindow>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamSource {
+    /// The name of its node.
+    pub name: String,
+    /// `None` without a window.
+    pub time: Option<EventTime>,
+}
+
+/// The event time of a source, and how far it may be from that of the rows in the windows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventTime {
+    pub column: String,
+    /// A join needs its rows from this many microseconds after a row of a window. It is 0 for the source of the window.
+    pub from: i64,
+    /// A join needs its rows until this many microseconds after a row of a window. It is not less than `from`.
+    pub to: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamWindow {
+    /// The name of the node that adds `window_start` and `window_end`.
+    pub node: String,
+    pub kind: WindowKind,
+    /// How far the watermark is behind the newest event.
+    pub watermark: Duration,
+    /// A partition without new records for this time does not hold the watermark back.
+    pub idle: Duration,
+    /// Whether late rows are filtered. Otherwise they are quarantined.
+    pub filters_late: bool,
+}
+
+impl StreamWindow {
+    pub const IDLE: Duration = Duration { ms: 10_000 };
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WindowKind {
+    /// Tumbling if both are equal, and else sliding.
+    Fixed {
+        length: Duration,
+        every: Duration,
+    },
+    Session {
+        gap: Duration,
+        by: Vec<String>,
+    },
+}
+
+impl SinkNode {
+    /// Whether it is a local directory that gets a file with each batch of a stream.
+    #[must_use]
+    pub fn adds_files(&self) -> bool {
+        self.mode == WriteMode::Append && !self.location.format.is_table() && self.location.scheme().is_none()
+    }
+}

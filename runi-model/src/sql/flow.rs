@@ -1,0 +1,64 @@
+//! What the compiler knows about the rows of a view in a stream.
+//!
+//! A batch of a stream has all rows of some windows. An operator gives the same rows as in one batch over the whole stream if it only combines
+//! rows of the same window. The roles of columns show this.
+
+use crate::ir::{EventTime, WindowKind};
+use std::collections::BTreeMap;
+
+/// What the values of a column are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The event time.
+    Time,
+    Start,
+    End,
+    /// The column of `by=` with this index.
+    By(usize),
+}
+
+/// The rows of a view in each batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Flow {
+    /// All rows of something that has an end.
+    Table,
+    /// Each row is in one batch. The roles are those of the columns with these names.
+    Stream(BTreeMap<String, Role>),
+    /// A second stream beside that of the window. A batch has the rows that a join within a time needs.
+    Partner,
+}
+
+/// The rows of a `select` in a stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryFlow {
+    pub flow: Flow,
+    /// The views with [`Flow::Partner`] that it joins, and which of their rows it needs.
+    pub joined: Vec<(String, EventTime)>,
+}
+
+/// Why a `select` would give other rows in a stream than in a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unbounded {
+    /// A main clause.
+    pub why: String,
+    pub help: String,
+}
+
+impl WindowKind {
+    /// Whether rows with the same values in columns with these roles are always in the same batch.
+    #[must_use]
+    pub fn is_bounded_by(&self, roles: &[Role]) -> bool {
+        let has_edge = roles.contains(&Role::Start) || roles.contains(&Role::End);
+        match self {
+            Self::Fixed { length, every } => has_edge || length == every && roles.contains(&Role::Time),
+            Self::Session { by, .. } => (has_edge || roles.contains(&Role::Time)) && (0..by.len()).all(|at| roles.contains(&Role::By(at))),
+        }
+    }
+
+    /// The columns that tell its windows apart, for messages.
+    #[must_use]
+    pub fn columns(&self) -> String {
+        let by = if let Self::Session { by, .. } = self { by.as_slice() } else { &[] };
+        by.iter().fold("window_start".to_owned(), |all, name| format!("{all}, {name}"))
+    }
+}
