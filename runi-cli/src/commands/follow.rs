@@ -54,7 +54,7 @@ pub(crate) fn exec(
                 Ok(json) if is_json => shell.print(&format!("{json}\n")),
                 _ => shell.print(&batch_line(&outcome.record)),
             }
-            outcome.log_error.iter().chain(&outcome.error).for_each(|error| shell.error(&error.into()));
+            outcome.log_error.iter().chain(&outcome.error).for_each(|error| _ = shell.error(&error.into()));
             if let Some(wait) = wait {
                 shell.status(Tone::Warn, "Retry", &format!("`{}` in {}", outcome.record.slug, Duration { ms: wait.as_millis() as u64 }));
             }

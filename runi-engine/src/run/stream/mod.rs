@@ -128,16 +128,16 @@ impl<'p> Stream<'p> {
     }
 
     fn prepare(&mut self, wait: Duration) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
-        let Self { pipeline, options, follows, .. } = &*self;
+        let (pipeline, options, follows) = (self.pipeline, &self.options, self.follows);
         if options.interrupt.load(Relaxed) {
             return Err(EngineError::Interrupted);
         }
         let is_new = self.open.is_none();
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(Open::new(pipeline, options, *follows)?),
+            none => none.insert(Open::new(pipeline, options, follows)?),
         };
-        if *follows && !is_new {
+        if follows && !is_new {
             let mut wait = if open.is_behind() { Duration::ZERO } else { wait };
             open.sources.iter_mut().try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
         }
