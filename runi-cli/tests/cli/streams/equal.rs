@@ -69,7 +69,8 @@ fn records(case: &Case) -> Vec<(i32, String, bool)> {
 fn topics(pipeline: &Pipeline) -> (Topic, Topic, impl Fn(i32, &str) + use<>) {
     let (events, others) = (Topic::default(), Topic::default());
     let has_two = pipeline.stream.as_ref().unwrap().sources.len() == 2;
-    let of_partition: Vec<Topic> = (0..4).map(|partition| if has_two && partition >= 2 { &others } else { &events }.clone()).collect();
+    let of_partition: Vec<Topic> =
+        (0..4).map(|partition| Topic::clone(if has_two && partition >= 2 { &others } else { &events })).collect();
     (0..).zip(&of_partition).for_each(|(partition, topic)| topic.add(partition, []));
     (events, others, move |partition: i32, line: &str| of_partition[partition as usize].add(partition, [line.to_owned()]))
 }

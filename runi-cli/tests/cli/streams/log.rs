@@ -12,10 +12,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+/// The first offset that was not deleted, and all lines of JSON.
+type Partition = (u64, Vec<String>);
+
 #[derive(Debug, Clone, Default)]
 pub struct Topic {
-    /// For each partition, its first offset that was not deleted, and all of its lines of JSON.
-    pub partitions: Arc<Mutex<BTreeMap<i32, (u64, Vec<String>)>>>,
+    pub partitions: Arc<Mutex<BTreeMap<i32, Partition>>>,
     pub is_down: Arc<AtomicBool>,
 }
 
@@ -158,7 +160,7 @@ impl Connector for Disk {
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
         let publish = |plan: &&serde_json::Value| {
             self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).map_err(|_| failure())?;
-            Local.publish(&[plan]).remove(0)
+            Local.publish(std::slice::from_ref(plan)).remove(0)
         };
         plans.iter().map(publish).collect()
     }

@@ -20,8 +20,8 @@ fn check(cases: Vec<(&str, Vec<String>)>) {
     }
     let report = Workspace::open(space.root(), None).unwrap().check(|| DataFusionEngine::shared().clone()).unwrap();
     for (at, (code, lines)) in cases.iter().enumerate() {
-        let is_own = |place: String| place.contains(&format!("features/{at}.dsl"));
-        let errors: Vec<_> = report.diagnostics.iter().filter(|found| found.is_error() && is_own(format!("{:?}", found.place))).collect();
+        let path = format!("features/{at}.dsl");
+        let errors: Vec<_> = report.diagnostics.iter().filter(|found| found.is_error() && found.place.path == path).collect();
         assert!(errors.is_empty() == code.is_empty() && errors.iter().all(|error| error.code == *code), "{lines:#?}: {errors:#?}");
     }
 }
@@ -29,7 +29,6 @@ fn check(cases: Vec<(&str, Vec<String>)>) {
 #[test]
 fn a_select_only_combines_rows_of_one_window() {
     let joined = &*format!("{OTHERS}\n{MINUTE}");
-    let within = "b.at between a.at and a.at + interval '5 minutes'";
     let cases = [
         ("", MINUTE, "select window_end, who, count(*) as n from events group by 1, 2 order by n"),
         ("", MINUTE, "select id from events qualify row_number() over (partition by window_start order by amount) <= 3"),
@@ -42,7 +41,7 @@ fn a_select_only_combines_rows_of_one_window() {
         ("", TABLE, "select id from events where who in (select who from known)"),
         ("", "", "select id from events union all select amount from events"),
         ("", SESSION, "select who, window_start, count(*) as n from events group by 1, 2"),
-        ("", joined, &format!("select a.id from events a, others b where a.who = b.who and {within}")),
+        ("", joined, "select a.id from events a, others b where a.who = b.who and b.at between a.at and a.at + interval '5 minutes'"),
         ("", joined, "select a.id from events a join others b on b.at >= a.window_start and b.at < a.window_end"),
         ("E0220", "", "select who, count(*) as n from events group by who"),
         ("E0220", MINUTE, "select count(*) as n from events"),
@@ -66,8 +65,8 @@ fn a_select_only_combines_rows_of_one_window() {
         ("E0220", TABLE, "select id from events union all select id from known"),
         ("E0220", joined, "select id from events"),
         ("E0220", joined, "select a.id from events a join others b on b.at >= a.at"),
-        ("E0220", joined, &format!("select a.id from events a join others b on a.id = b.id or {within}")),
-        ("E0220", joined, &format!("select a.id from events a full join others b on {within}")),
+        ("E0220", joined, "select a.id from events a join others b on a.id = b.id or b.at between a.at and a.at + interval '5 minutes'"),
+        ("E0220", joined, "select a.id from events a full join others b on b.at between a.at and a.at + interval '5 minutes'"),
         ("E0212", "", "select id, now() as seen from events"),
         ("E0221", TABLE, "select id from known"),
     ];
