@@ -30,7 +30,7 @@ CONTRACT = """Contract: Click
   page    string     @required
   visitor int64      @required
   at      timestamp  @required
-  amount  int64      @range(0, 1000)
+  amount  int64      @range(min=0, max=1000)
 """
 
 FEATURE = """Feature: Clicks

@@ -19,7 +19,7 @@ const EVENT: &str = "Contract: Event
   id      int64           @required
   who     string          @required
   at      timestamp(UTC)  @required
-  amount  int64           @range(0, 100)
+  amount  int64           @range(min=0, max=100)
 ";
 
 const EVENTS: &str = r#"@source(type=json, path="events/*.jsonl", contract=Event, stream=true) as events"#;

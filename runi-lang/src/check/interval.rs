@@ -28,7 +28,8 @@ pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endp
     let has_new_rows = checker.endpoints.iter().any(|source| matches!(source.since, Some(Since::Column(_))));
     let replaces = endpoint.mode == Mode::Overwrite || endpoint.mode == Mode::Replace && has_new_rows;
     let Some(location) = &endpoint.location else { return };
-    let has_since = checker.endpoints.iter().any(|source| source.since.is_some());
+    // A stream has its own rules for sinks.
+    let has_since = checker.streaming.is_none() && checker.endpoints.iter().any(|source| source.since.is_some());
     // With `type=previous`, the new rows can contain the earlier ones.
     let mut previous = checker.endpoints.iter().filter(|source| source.previous).peekable();
     let is_complete = previous.peek().is_some();
@@ -49,7 +50,7 @@ pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endp
 
 /// Reports a source that reads only what is new, although the interval says which rows it has to read.
 pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint) {
-    if endpoint.since.is_some() && checker.scenario.interval.is_some() {
+    if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
         let message = "`since=` cannot be combined with `@interval`: a day that runs again has to read its rows again";
         checker.ctx.emit(connector_argument(
             endpoint.place.clone(),
