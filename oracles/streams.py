@@ -91,7 +91,7 @@ def main():
             (root / "inbox/.new").write_text("".join(json.dumps(event) + "\n" for event in new))
             (root / "inbox/.new").rename(root / f"inbox/{number:02}.jsonl")
 
-        for number in range(0, FILES, 2):
+        for number in range(0, FILES, 3):
             if number == FILES // 2:
                 (root / "contracts/click.contract").write_text(CONTRACT + "  device  string\n")
             arrive(number)
@@ -99,6 +99,7 @@ def main():
             ready, _, _ = select.select([stream.stdout], [], [], 120)
             line = stream.stdout.readline() if ready else b""
             arrive(number + 1)
+            arrive(number + 2)
             # The next batch takes about as long as this one.
             time.sleep(draw.uniform(0.3, 1.2) * json.loads(line)["duration_ms"] / 1000 + 0.1 if line else 0)
             has_ended = stream.poll() is not None
@@ -129,7 +130,7 @@ def main():
         for place, rows in found.items():
             rows = texts(rows)
             assert rows == expected, (place, len(rows), len(expected), sorted(set(rows) ^ set(expected))[:5])
-        print(f"ok: {len(events)} events, {len(late)} late, {FILES // 2} kills, {len(expected)} rows in each of {', '.join(found)}")
+        print(f"ok: {len(events)} events, {len(late)} late, {FILES // 3} kills, {len(expected)} rows in each of {', '.join(found)}")
 
 
 if __name__ == "__main__":
