@@ -32,7 +32,7 @@ jobs:
       # The binary contains no path of this machine, and a list of its crates for `cargo audit bin`.
       - run: |
           export RUSTFLAGS="--remap-path-prefix=$PWD=/runi --remap-path-prefix=$HOME=/home"
-          cargo auditable build --release --locked --workspace --bin runi
+          cargo auditable build --release --locked --workspace --bin runi --features runi-cli/kafka-tls
           strip target/release/runi
           python3 packaging/pack.py target/release/runi "$TARGET" dist
       - run: |

@@ -22,6 +22,7 @@ mod shell;
 mod slice;
 mod tables;
 mod telemetry;
+mod topics;
 mod workspace;
 
 use clap::Parser;

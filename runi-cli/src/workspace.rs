@@ -131,6 +131,7 @@ pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
     configure_stores(StoreSettings { values: environment.stores.clone(), secrets: of_stores, root: root.to_path_buf() });
     let connectors = Connectors::default()
         .with(POSTGRES, Arc::new(databases(workspace, root)))
+        .with(runi_model::ir::KAFKA, Arc::new(crate::topics::brokers(workspace, root)))
         .with_secrets(root, move |reference| secret(&environment, reference));
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),

@@ -302,9 +302,12 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
     let Some(environment) = manifest.environments.get(environment) else { return BTreeMap::new() };
     let keys = pipeline.secrets().map(|reference| (reference.clone(), environment.secret(reference) == Some(SecretSource::Generate)));
     let passwords = pipeline.locations().filter_map(|location| match &location.format {
-        Format::Postgres { connection } => environment.connections.get(connection)?.password.as_ref(),
+        Format::Postgres { connection } | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
+            environment.connections.get(connection)
+        }
         _ => None,
     });
+    let passwords = passwords.flat_map(|connection| connection.secrets());
     let has_bucket = pipeline.locations().map(|location| &location.path).chain(&environment.outputs).any(|path| is_bucket(path));
     let store_secrets = environment.store_secrets().filter(|_| has_bucket);
     // A password that nobody has set opens nothing.

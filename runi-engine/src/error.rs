@@ -46,6 +46,9 @@ pub enum EngineError {
          `[env.NAME.connections]` in `Runi.toml`, or choose the environment with `--env`"
     )]
     NoConnection { connection: String },
+    /// Brokers or their schema registry cannot be used.
+    #[error("{message}")]
+    Kafka { code: &'static str, message: String },
     /// A file cannot be read in the format of its source.
     #[error("source `{source_name}`: `{file}` {message}")]
     BadInput {
@@ -159,6 +162,9 @@ pub enum EngineError {
 }
 
 fn missing(pattern: &str) -> String {
+    if scheme(pattern) == Some(runi_model::ir::KAFKA) {
+        return format!("the topic `{pattern}` does not exist");
+    }
     if scheme(pattern) == Some(POSTGRES) { format!("the table `{pattern}` does not exist") } else { format!("no file matches `{pattern}`") }
 }
 
@@ -172,6 +178,7 @@ impl EngineError {
     pub fn code(&self) -> &'static str {
         match self {
             Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
+            Self::Kafka { code, .. } => code,
             Self::Io { .. } => "E0801",
             Self::NoInput { .. } => "E0802",
             Self::BadInput { .. } => "E0803",
@@ -204,6 +211,7 @@ impl EngineError {
             Self::Io { .. }
             | Self::NoConnector { .. }
             | Self::NoConnection { .. }
+            | Self::Kafka { .. }
             | Self::NoInput { .. }
             | Self::Changed { .. }
             | Self::Secret { .. }

@@ -1,6 +1,6 @@
 //! The names of datasets, as <https://openlineage.io/docs/spec/naming> has them. Other programs use the same ones, so their lineage joins ours.
 
-use runi_model::ir::{POSTGRES, TableName, scheme};
+use runi_model::ir::{KAFKA, POSTGRES, TableName, scheme};
 use std::path::{Component, Path, PathBuf};
 
 /// Where the paths of a scenario lead.
@@ -23,7 +23,7 @@ impl Places {
     pub(crate) fn output(&self, path: &str) -> String {
         let Some(own) = &self.own else { return path.to_owned() };
         match path.rsplit_once('/') {
-            Some((database, table)) if scheme(path) == Some(POSTGRES) => format!("{database}/{}_{table}", own.environment),
+            Some((database, table)) if matches!(scheme(path), Some(POSTGRES | KAFKA)) => format!("{database}/{}_{table}", own.environment),
             _ if path.starts_with(".runi") => path.to_owned(),
             _ => runi_model::ir::path_in_place(&own.path, path),
         }

@@ -65,7 +65,7 @@ runs:
         ROOT: ${{ steps.find.outputs.root }}
       run: |
         rustup toolchain install stable --profile minimal --no-self-update
-        cargo +stable install --locked --git https://github.com/runink-org/runi --tag "$VERSION" --root "$ROOT" runi-cli
+        cargo +stable install --locked --git https://github.com/runink-org/runi --tag "$VERSION" --root "$ROOT" runi-cli --features kafka-tls
     - name: Fetch the history for the comparison
       shell: bash
       working-directory: ${{ inputs.directory }}

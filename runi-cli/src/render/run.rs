@@ -32,7 +32,8 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         let _ = writeln!(out, "  {mark} {}: {} ({})", verdict.kind, verdict.title, verdict.observed);
     }
     for output in &record.outputs {
-        let _ = writeln!(out, "  wrote {}: {} ({})", output.path, plural(output.rows, "row"), bytes(output.bytes));
+        let guarantee = if runi_model::ir::scheme(&output.path) == Some(runi_model::ir::KAFKA) { ", at least once" } else { "" };
+        let _ = writeln!(out, "  wrote {}: {} ({}){guarantee}", output.path, plural(output.rows, "row"), bytes(output.bytes));
     }
     for output in record.unwritten.iter().filter(|output| output.reason == NotWritten::Unchanged) {
         // With `since=`, the last run had other inputs, and `--again` would read all of them.

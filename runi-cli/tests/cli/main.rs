@@ -35,6 +35,7 @@ mod help;
 mod init_from;
 mod intervals;
 mod jobs;
+mod kafka;
 mod kept_rows;
 mod lineage;
 mod login;

@@ -56,7 +56,7 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
     for source in unmatched {
         // A source with another name that reads the same data was renamed.
-        let data = |source: &Source| ["path", "table", "contract"].map(|name| source.args.text(name).map(str::to_owned));
+        let data = |source: &Source| ["path", "table", "topic", "contract"].map(|name| source.args.text(name).map(str::to_owned));
         let (name, range) = (source.view(), Some(source.range));
         match added.iter().position(|other| data(other) == data(source)) {
             Some(at) => {

@@ -15,7 +15,7 @@ use runi_model::sql::Relation;
 pub(super) type Matched = Vec<(usize, usize)>;
 
 /// Arguments with their own compatibility rules.
-const SEPARATE_ARGUMENTS: &[&str] = &["type", "path", "table", "contract", "name", "mode", "on"];
+const SEPARATE_ARGUMENTS: &[&str] = &["type", "path", "table", "topic", "contract", "name", "mode", "on"];
 
 /// Compares sinks. Returns those that are in both versions.
 pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) -> Matched {
@@ -100,9 +100,9 @@ fn later_cases(cases: &[Case<'_>], at: usize) -> Vec<String> {
     later.map(|case| case.sink.base_name()).collect()
 }
 
-/// The normalized path or the table of a sink.
+/// The normalized path, the table or the topic of a sink.
 fn target(sink: &Sink) -> Option<String> {
-    sink.args.text("path").map(normalize_path).or_else(|| sink.args.text("table").map(str::to_owned))
+    sink.args.text("path").map(normalize_path).or_else(|| sink.args.text("table").or_else(|| sink.args.text("topic")).map(str::to_owned))
 }
 
 type SinkComparison<'a> = &'a dyn Fn(&Sink, &Sink) -> bool;

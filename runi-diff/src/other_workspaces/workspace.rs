@@ -208,7 +208,7 @@ struct TextFilter<'w> {
 impl<'w> TextFilter<'w> {
     fn new(wanted: &'w WantedPaths, environment: &Environment) -> Self {
         let mut rebindings = environment.sources.values().chain(environment.sinks.values());
-        let is_rebound = rebindings.any(|rebinding| rebinding.args.contains_key("path") || rebinding.args.contains_key("table"));
+        let is_rebound = rebindings.any(|rebinding| ["path", "table", "topic"].iter().any(|name| rebinding.args.contains_key(*name)));
         let has_glob = wanted.all().any(DataPath::is_glob);
         let name = |path: &'w DataPath| path.as_str().rsplit('/').next().unwrap_or(path.as_str());
         Self { names: (!is_rebound && !has_glob).then(|| wanted.all().map(name).collect()) }

@@ -8,7 +8,7 @@ use runi_state as state;
 pub struct OwnPlace {
     /// A directory or an address.
     pub path: String,
-    /// The name of the environment. The schemas of databases begin with it.
+    /// The name of the environment. The schemas of databases and the names of topics begin with it.
     pub environment: String,
 }
 
@@ -18,7 +18,7 @@ impl OwnPlace {
     pub fn of(&self, location: &Location) -> Location {
         let path = &location.path;
         let path = match (&location.format, path.rsplit_once('/')) {
-            (Format::Postgres { .. }, Some((database, table))) => format!("{database}/{}_{table}", self.environment),
+            (Format::Postgres { .. } | Format::Kafka(_), Some((database, table))) => format!("{database}/{}_{table}", self.environment),
             // The state of the workspace, such as quarantines.
             _ if path.starts_with(state::DIRECTORY) => path.clone(),
             _ => path_in_place(&self.path, path),

@@ -34,6 +34,7 @@
 mod background;
 mod beside;
 mod file;
+pub(crate) mod kafka;
 mod local;
 mod log;
 pub(crate) mod object;
@@ -43,6 +44,7 @@ pub use crate::file_key::FileKey;
 pub use beside::OwnPlace;
 pub use file::{Blob, DataFile, ReadAt};
 pub(crate) use file::{OpenFile, Reader};
+pub use kafka::{Described, Kafka, KafkaLogin};
 pub use local::Local;
 pub(crate) use local::{check_inside, data_file, display_path, list_files, no_input, resolve, walk};
 pub use log::{Log, Offsets};

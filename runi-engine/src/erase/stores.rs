@@ -77,6 +77,9 @@ impl<'a> Store<'a> {
             Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| table.erase(sieve, &self.options.connectors, check)),
             Format::Postgres { .. } => self.in_database(sieve, false),
             _ if self.search(sieve)?.rows == 0 => Ok(Found::default()),
+            Format::Kafka(_) => Err(EngineError::engine(format!("cannot remove messages from `{}`", self.location.path))(
+                "only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention",
+            )),
             _ => self.rewrite(sieve),
         }
     }
@@ -109,7 +112,11 @@ impl<'a> Store<'a> {
     fn read(&self, contract: &Contract, each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>) -> Result<(), EngineError> {
         let (files, is_source) = (self.files(), self.place.report.kind == PlaceKind::Source);
         let mut checked = |decoded: Decoded| {
-            if !is_source && (!decoded.malformed.is_empty() || !decoded.failures.is_empty()) {
+            // Others write to a topic, too, and it is never written again.
+            if !is_source
+                && !matches!(self.location.format, Format::Kafka(_))
+                && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
+            {
                 let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
                 return Err(EngineError::engine(format!("cannot read `{}`", self.location.path))(why));
             }

@@ -46,6 +46,7 @@ impl Flaw {
     fn concerns(self, format: &Format, ty: &DataType, mask: Option<&Mask>) -> bool {
         let is_json = match format {
             Format::Json { .. } => true,
+            Format::Kafka(topic) => topic.format == runi_model::ir::MessageFormat::Json,
             Format::Csv(_) | Format::Postgres { .. } => ty.is_nested(),
             Format::Parquet { .. } | Format::Arrow | Format::Delta => false,
         };

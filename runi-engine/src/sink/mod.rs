@@ -27,6 +27,7 @@ mod file;
 mod journal;
 mod json;
 mod local;
+pub(crate) mod messages;
 mod new_keys;
 mod offsets;
 mod output;

@@ -10,7 +10,7 @@ use super::batch::Batch;
 use super::journal::{Decision, PublishJournal};
 use crate::connector::Connectors;
 use crate::error::EngineError;
-use runi_model::ir::{AlertNode, scheme};
+use runi_model::ir::{AlertNode, KAFKA, scheme};
 use runi_model::record::{FileRecord, NotWritten, RunError, RunRecord, RunStatus, UnwrittenRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -131,7 +131,9 @@ impl Outcome {
         }
         let mut endings: BTreeMap<usize, Ending> = BTreeMap::new();
         let mut failed: Option<EngineError> = None;
-        for (scheme, members) in by_connector {
+        // A topic comes before the tables that store what has been read. If the machine is lost between them, it gets rows twice, and misses none.
+        let topics = by_connector.remove_entry(&Some(KAFKA));
+        for (scheme, members) in topics.into_iter().chain(by_connector) {
             let Some(connector) = connectors.of_scheme(scheme) else {
                 failed.get_or_insert_with(|| EngineError::NoConnector { path: format!("{}://", scheme.unwrap_or_default()) });
                 continue;

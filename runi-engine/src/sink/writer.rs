@@ -91,7 +91,7 @@ impl Encoding {
     /// The columns with the types that the format has for them.
     pub(super) fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
-            Format::Csv(_) | Format::Json { .. } | Format::Arrow => columns::plain_fields(schema),
+            Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Kafka(_) => columns::plain_fields(schema),
             Format::Parquet { .. } | Format::Delta => columns::parquet_fields(schema),
             Format::Postgres { .. } => columns::postgres_fields(schema),
         }
@@ -103,6 +103,7 @@ impl Encoding {
             Format::Csv(format) => Box::new(CsvEncoder::new(compressed(output, format.compression)?, format.clone(), fields)),
             Format::Json { compression } => Box::new(JsonEncoder::new(compressed(output, *compression)?, fields)),
             Format::Parquet { .. } => Box::new(ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?),
+            Format::Kafka(topic) => Box::new(super::messages::MessageEncoder::new(output, fields, topic)),
             Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
             Format::Delta => return Err(EncodeError::Unsupported("a table is not one file".to_owned())),

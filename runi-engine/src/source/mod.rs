@@ -17,6 +17,7 @@ mod csv;
 mod drift;
 mod foreign;
 mod json;
+pub(crate) mod messages;
 mod names;
 mod nested;
 mod parse;
@@ -92,7 +93,7 @@ impl SourceSpec<'_> {
     pub fn compression(&self) -> Compression {
         match self.location.format {
             Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
-            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Postgres { .. } => Compression::None,
+            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Postgres { .. } | Format::Kafka(_) => Compression::None,
         }
     }
 }
@@ -267,7 +268,7 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
         Format::Json { .. } => json::open(spec, files, options),
         Format::Parquet { .. } => typed::open_parquet(spec, files, options),
         Format::Arrow => typed::open_arrow(spec, files, options),
-        Format::Delta | Format::Postgres { .. } => {
+        Format::Delta | Format::Postgres { .. } | Format::Kafka(_) => {
             Err(EngineError::Engine { context: format!("cannot open source `{}`", spec.name), message: "a table is not a file".to_owned() })
         }
     }

@@ -1,6 +1,7 @@
 //! Where sources read and sinks write: from the arguments of a tag and the rebindings of the environment.
 
 mod arguments;
+mod topic;
 
 use super::ctx::Ctx;
 use super::interval::{BOUNDS, of_any_interval};
@@ -14,7 +15,7 @@ use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
 use runi_model::glob::MAX_PATH;
-use runi_model::ir::{ConnectorType, Location, POSTGRES, scheme};
+use runi_model::ir::{Brokers, ConnectorType, Location, POSTGRES, scheme};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
@@ -93,6 +94,7 @@ pub(super) fn written_path(
             let url = &environment.connections.get(&connection)?.url;
             Location::in_database(url, &connection, &table).map(|location| location.path)
         }
+        (None, None, Some(connection)) => Brokers::parse(&environment.connections.get(&connection)?.url)?.address(&value("topic")?),
         _ => None,
     }
 }

@@ -21,6 +21,7 @@
 //! sinks             switches, contracts and rows of sinks
 //! sink_columns      the columns that a sink writes, and their masks
 //! write_mode        what a sink does with the rows that its table has
+//! topics            the keys and the columns of topics
 //! conformance       whether columns satisfy a contract
 //! leaks, policy     sensitive values that are not masked, or not as the herd requires
 //! choices           rows that sensitive values chose, and the sinks that show them
@@ -84,6 +85,7 @@ mod sink_columns;
 mod sinks;
 mod sources;
 mod steps;
+mod topics;
 mod validation;
 mod window;
 mod write_mode;

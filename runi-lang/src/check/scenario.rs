@@ -226,6 +226,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             let origin = ColumnRef { view: name.clone(), column: col.column.name.clone() };
             col.origins.insert(origin, Dependence::IDENTITY);
         }
+        super::topics::check_source(ctx, &endpoint, &cols, &place);
         let by_nulls = endpoint.location.as_ref().is_some_and(|location| sources::nulls_are_values(&location.format));
         if by_nulls {
             cols.iter_mut().for_each(TracedColumn::decide_presence);

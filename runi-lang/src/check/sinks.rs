@@ -21,7 +21,7 @@ use crate::ast::{Sink, SinkRoute};
 use runi_model::contract::Classification;
 use runi_model::diagnostics::names::bad_argument;
 use runi_model::diagnostics::sinks::{otherwise_without_switch, same_target, switch_without_otherwise};
-use runi_model::ir::{CheckNode, Condition, Format, Route, SinkLineage, SinkNode, WriteMode};
+use runi_model::ir::{CheckNode, Condition, Format, MessageFormat, Route, SinkLineage, SinkNode, Topic, WriteMode};
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -291,7 +291,8 @@ fn check_sink(
         }
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         partition = write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        if matches!(endpoint.location.as_ref().map(|location| &location.format), Some(Format::Json { .. })) {
+        let format = endpoint.location.as_ref().map(|location| &location.format);
+        if matches!(format, Some(Format::Json { .. } | Format::Kafka(Topic { format: MessageFormat::Json, .. }))) {
             // Rows with NaN or infinity are quarantined.
             let mask = |col: &TracedColumn| entry.as_ref()?.binding.contract.field(&col.column.name)?.sensitivity.mask.as_ref();
             let is_float = |col: &&TracedColumn| {
@@ -326,6 +327,7 @@ fn check_sink(
         (checked_sink.shown, checked_sink.presences) = (cells.columns, cells.presences);
         columns = written_columns(&cols, entry.as_ref());
         check_format(checker, &columns, &endpoint, &place);
+        super::topics::check_sink(ctx, &endpoint, &cols, &columns, &place);
         if checker.builds_pipeline {
             checked.lineage.push(lineage(&name, &cols, &columns));
         }

@@ -27,6 +27,7 @@ pub mod git;
 pub mod goldens;
 pub mod history;
 pub mod interop;
+pub mod kafka;
 pub mod names;
 pub mod privacy;
 pub mod properties;
@@ -57,6 +58,7 @@ const GROUPS: &[&[&Code]] = &[
     goldens::ALL,
     history::ALL,
     interop::ALL,
+    kafka::ALL,
     artifacts::ALL,
     security::ALL,
     cluster::ALL,

@@ -42,7 +42,10 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
     available("arrow", &[("path", None)]),
     available("delta", &[("path", None), ("table", None)]),
     available("postgres", &[("connection", None), ("table", None)]),
-    planned_stream("kafka"),
+    ConnectorType {
+        is_unbounded: true,
+        ..available(super::KAFKA, &[("connection", None), ("topic", None), ("format", Some("json")), ("key", None)])
+    },
     planned_stream("pulsar"),
     planned_stream("kinesis"),
     planned("mysql"),
@@ -105,6 +108,8 @@ pub enum Format {
     },
     /// Arrow IPC files.
     Arrow,
+    /// A topic of Kafka.
+    Kafka(super::Topic),
     Delta,
     /// A table of a PostgreSQL database.
     Postgres {
@@ -300,6 +305,7 @@ impl Format {
             Self::Json { .. } => "json",
             Self::Parquet { .. } => "parquet",
             Self::Arrow => "arrow",
+            Self::Kafka(_) => super::KAFKA,
             Self::Delta => "delta",
             Self::Postgres { .. } => POSTGRES,
         }
@@ -319,6 +325,7 @@ impl Format {
             Self::Json { .. } => RecordFormat::Json,
             Self::Parquet { .. } => RecordFormat::Parquet,
             Self::Arrow => RecordFormat::Arrow,
+            Self::Kafka(_) => RecordFormat::Kafka,
             Self::Delta => RecordFormat::Delta,
             Self::Postgres { .. } => RecordFormat::Postgres,
         }
@@ -333,6 +340,7 @@ pub enum RecordFormat {
     Json,
     Parquet,
     Arrow,
+    Kafka,
     Delta,
     Postgres,
 }
@@ -346,7 +354,7 @@ impl RecordFormat {
             Self::Json => &["json", "jsonl", "ndjson"],
             Self::Parquet | Self::Delta => &["parquet"],
             Self::Arrow => &["arrow", "arrows", "ipc", "feather"],
-            Self::Postgres => &[],
+            Self::Kafka | Self::Postgres => &[],
         }
     }
 
@@ -376,6 +384,7 @@ impl std::fmt::Display for RecordFormat {
             Self::Json => f.write_str("JSON"),
             Self::Parquet => f.write_str("Parquet"),
             Self::Arrow => f.write_str("Arrow"),
+            Self::Kafka => f.write_str("a Kafka topic"),
             Self::Delta => f.write_str("a Delta table"),
             Self::Postgres => f.write_str("a PostgreSQL table"),
         }

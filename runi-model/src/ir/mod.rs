@@ -5,6 +5,7 @@
 
 mod during;
 mod golden;
+mod kafka;
 mod location;
 mod partitions;
 mod resources;
@@ -13,6 +14,7 @@ mod table_name;
 mod write_mode;
 
 pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
+pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
 pub use location::{
     CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password,
     is_bucket, is_default_argument, path_in_place, scheme,

@@ -10,6 +10,7 @@ use crate::render::diagnostic;
 use crate::render::generate::{FileState, Outcome, print_drift, print_outcomes, print_remarks, to_json};
 use crate::render::text::{number, plural};
 use crate::shell::{Shell, Tone};
+use crate::topics;
 use crate::workspace;
 use clap::Args;
 use runi_interop::generate::{Earlier, GenerateError, Generated, drop_unknown_references, generate};
@@ -27,10 +28,10 @@ use std::path::{Path, PathBuf};
     after_help = "Formats: go, rust, json-schema, avro, protobuf, sql, odcs, csv, json, parquet, arrow.\nAn existing contract keeps the parts that its source cannot contain, such as owner, keys and rules.\n\nExamples:\n  runi contract gen models/order.go\n  runi contract gen src/models.rs --type Order --check\n  runi contract gen data/orders.csv --name OrderRaw --check\n  runi contract gen --connection shop sales.orders"
 )]
 pub(crate) struct ContractGenArgs {
-    /// Files to read; `-` reads stdin. With `--connection`, tables or schemas (default: all)
+    /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default: all)
     #[arg(value_name = "SOURCE", required_unless_present = "connection")]
     pub sources: Vec<PathBuf>,
-    /// Connection of the environment whose tables are read
+    /// Connection of the environment whose tables or topics are read
     #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "dialect", "rows", "values"])]
     pub connection: Option<String>,
     /// Format of the sources (default: detected from the file name or content)
@@ -76,6 +77,9 @@ pub(super) fn exec(args: &ContractGenArgs, global: &Global, shell: &Shell) -> Re
     let sensitive: Vec<String> = entries.into_iter().flatten().flat_map(|entry| entry.binding.contract.sensitive_fields()).collect();
     let options = import_options(args, &known, sensitive);
     let sources = match &args.connection {
+        Some(connection) if topics::has_connection(&workspace::open(global)?, connection) => {
+            Some(import_topics(connection, args, &options, global, shell)?)
+        }
         Some(connection) => Some(vec![import_tables(connection, args, options, global)?]),
         None => import_all(args, &options, global, shell)?,
     };
@@ -145,6 +149,26 @@ fn import_tables(connection: &str, args: &ContractGenArgs, options: Options, glo
     let tables = databases.tables(connection, &names)?;
     let (imported, _) = crate::tables::contracts(&databases, connection, &tables, options)?;
     Ok((connection.to_owned(), imported))
+}
+
+/// Imports the topics that the arguments name, or else all of them.
+fn import_topics(
+    connection: &str,
+    args: &ContractGenArgs,
+    options: &Options,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Vec<Source>, CommandError> {
+    let kafka = topics::brokers(&workspace::open(global)?, &workspace::root(global)?);
+    let named: Vec<String> = args.sources.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+    let mut sources = Vec::new();
+    for topic in if named.is_empty() { kafka.topics(connection)? } else { named } {
+        match topics::contract(&kafka, connection, &topic, options)? {
+            Some(imported) => sources.push((topic, imported.0)),
+            None => shell.status(Tone::Warn, "Skipped", &format!("`{topic}` has neither a schema in a registry nor JSON objects")),
+        }
+    }
+    Ok(sources)
 }
 
 /// Imports every source. If some cannot be read, prints the reasons and returns `None`.

@@ -7,6 +7,7 @@ use crate::error::{CommandError, Exit};
 use crate::render::run;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
+use crate::topics;
 use crate::workspace;
 use clap::Args;
 use runi_engine::error::EngineError;
@@ -28,7 +29,7 @@ pub(crate) struct ContractValidateArgs {
     /// Data file to check against the contract
     #[arg(long, value_name = "FILE", requires = "name")]
     pub data: Option<String>,
-    /// Connection of the environment whose table `--data` names
+    /// Connection of the environment whose table or topic `--data` names
     #[arg(long, value_name = "NAME", requires = "data")]
     pub connection: Option<String>,
     /// Secret with the key of an encrypted Parquet file
@@ -72,6 +73,9 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
         return Ok(exit);
     }
     let mut location = match &args.connection {
+        Some(connection) if topics::has_connection(&workspace, connection) => {
+            topics::location(&topics::brokers(&workspace, &workspace::root(global)?), connection, data)?
+        }
         Some(connection) => table(&workspace, connection, data)?,
         None => workspace::data_location(global, data, args.file_key.as_ref())?,
     };

@@ -2,6 +2,7 @@
 
 mod data;
 mod database;
+mod topics;
 
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  runi init\n  runi init demo --template empty\n  runi init shop --from data/orders.csv\n  runi init shop --from postgres://ann@localhost/shop"
+    after_help = "Examples:\n  runi init\n  runi init demo --template empty\n  runi init shop --from data/orders.csv\n  runi init shop --from postgres://ann@localhost/shop\n  runi init shop --from kafka://localhost:9092"
 )]
 pub(crate) struct InitArgs {
     /// Directory of the workspace, which is created if it does not exist
@@ -77,6 +78,9 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
+        if args.from.first().and_then(|url| runi_model::ir::scheme(url.to_str()?)) == Some(runi_model::ir::KAFKA) {
+            return topics::exec(&target, &args.path, &args.from, shell);
+        }
         if let [url] = args.from.as_slice()
             && let Some(url) = url.to_str().filter(|url| runi_model::ir::database(url).is_some())
         {

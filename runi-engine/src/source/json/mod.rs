@@ -6,6 +6,7 @@
 
 mod extra;
 mod format;
+pub(super) mod objects;
 pub(super) mod scan;
 
 use super::cell::{Cell, Kind};

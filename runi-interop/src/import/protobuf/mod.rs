@@ -315,6 +315,10 @@ impl ProtobufReader {
             "google.protobuf.Any" | "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => {
                 json(self, &format!("`{full}`"))
             }
+            "confluent.type.Decimal" => {
+                self.add_loss(at, "each value has its own scale, so the number is read as text; change the type to `decimal(…)`");
+                FieldType::nullable(DataType::String)
+            }
             "google.type.Date" => FieldType::nullable(DataType::Date),
             "google.type.TimeOfDay" => FieldType::nullable(DataType::Time),
             _ if self.open.iter().any(|open| open == full) => {

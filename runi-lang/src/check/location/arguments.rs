@@ -25,13 +25,13 @@ pub(super) struct Arguments<'r, 'a> {
 }
 
 impl Arguments<'_, '_> {
-    fn report(&mut self, place: Place, message: String, help: &str) {
+    pub(super) fn report(&mut self, place: Place, message: String, help: &str) {
         self.ctx.emit(connector_argument(place, message, help));
         self.is_valid = false;
     }
 
     /// Reports that `expected` is missing, at a misspelled argument or at the tag.
-    fn report_missing(&mut self, expected: &str, help: &str) {
+    pub(super) fn report_missing(&mut self, expected: &str, help: &str) {
         let is_known = |key: &str| {
             ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors"].contains(&key)
                 || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.iter().any(|(name, _)| *name == key))
@@ -74,6 +74,7 @@ impl Arguments<'_, '_> {
                 Some(Location::new(self.path()?, Format::Parquet { encryption_key }))
             }
             "arrow" => Some(Location::new(self.path()?, Format::Arrow)),
+            runi_model::ir::KAFKA => self.topic(),
             "delta" => Some(Location::new(self.table_or_path()?, Format::Delta)),
             POSTGRES => self.database_table(),
             other => {
@@ -150,6 +151,8 @@ impl Arguments<'_, '_> {
                 "`file://` addresses are not supported".to_owned(),
                 "write only the path, relative to the root of the workspace",
             );
+        } else if scheme == runi_model::ir::KAFKA {
+            self.report(value.place.clone(), "a topic has no path".to_owned(), "write `type=kafka, connection=…, topic=…`");
         } else {
             self.report_unavailable(value.place.clone(), scheme);
         }
@@ -214,6 +217,11 @@ impl Arguments<'_, '_> {
             self.report(connection.place, message, &help);
             return None;
         };
+        if runi_model::ir::Brokers::parse(&found.url).is_some() {
+            let message = format!("`{}` is a connection to Kafka, and not to a database", connection.text);
+            self.report(connection.place, message, "write `type=kafka` and `topic=`, or name another connection");
+            return None;
+        }
         let location = Location::in_database(&found.url, &connection.text, &table.text);
         if location.is_none() {
             self.report(
@@ -302,6 +310,9 @@ impl Arguments<'_, '_> {
     pub(super) fn mode(&mut self, location: Option<&Location>) -> Mode {
         if self.kind == EndpointKind::Source {
             return Mode::Overwrite;
+        }
+        if self.values.get("type").is_some_and(|ty| ty.text == runi_model::ir::KAFKA) {
+            return self.topic_mode();
         }
         let value = self.values.get("mode").cloned();
         let known = value.as_ref().map(|value| Mode::ALL.iter().find(|(name, _)| *name == value.text).map(|(_, mode)| *mode));

@@ -1,4 +1,4 @@
-//! `[env.<name>.connections]`: the databases of an environment.
+//! `[env.<name>.connections]`: the databases and the brokers of an environment.
 
 use super::read::read_reference;
 use crate::workspace::toml_reader::Reader;
@@ -15,6 +15,19 @@ pub struct Connection {
     pub url: String,
     /// The reference of the secret that is the password.
     pub password: Option<String>,
+    /// For Kafka, the URL of the schema registry, without a password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry: Option<String>,
+    /// The reference of the secret that is the password for the registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry_password: Option<String>,
+}
+
+impl Connection {
+    /// The references of its secrets.
+    pub fn secrets(&self) -> impl Iterator<Item = &String> {
+        self.password.iter().chain(&self.registry_password)
+    }
 }
 
 const WANTED: &str = "an address such as `postgres://user@host:5432/database?sslmode=require`, with one server and one database";
@@ -23,6 +36,10 @@ const WANTED: &str = "an address such as `postgres://user@host:5432/database?ssl
 pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTreeMap<String, Connection>) {
     for (name, value) in table.iter() {
         let Some(settings) = reader.as_table(value, name.get_ref()) else { continue };
+        if let Some(url) = super::brokers::url(settings) {
+            known.extend(super::brokers::read(reader, settings, url).map(|connection| (name.get_ref().to_string(), connection)));
+            continue;
+        }
         reader.only(settings, "a connection", &["url", "password"]);
         let password = read_reference(reader, settings, "password");
         let Some(url) = reader.string(settings, "url") else {
@@ -32,7 +49,7 @@ pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTr
             }
             continue;
         };
-        let connection = Connection { url: url.get_ref().clone(), password };
+        let connection = Connection { url: url.get_ref().clone(), password, registry: None, registry_password: None };
         if has_password(&connection.url) {
             let place = reader.place(&url);
             reader.problems.push(problems::password_in_url(place));

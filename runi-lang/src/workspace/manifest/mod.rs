@@ -1,5 +1,6 @@
 //! `Runi.toml`: the name of the workspace, its paths, environments, lint levels and packages.
 
+mod brokers;
 mod compatibility;
 mod connections;
 mod packages;

@@ -1,0 +1,89 @@
+//! The brokers of an environment, and contracts for their topics.
+
+use crate::error::CommandError;
+use crate::workspace;
+use runi_engine::connector::{Described, Kafka, KafkaLogin};
+use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::{Imported, contract_name};
+use runi_lang::workspace::{Connection, Workspace};
+use runi_model::ir::{Brokers, Location, MessageFormat, Topic};
+use std::path::{Component, Path};
+
+/// The number of JSON messages from which a contract is guessed.
+const SAMPLE: u64 = 10_000;
+
+/// The brokers of the workspace's environment.
+pub(crate) fn brokers(workspace: &Workspace, root: &Path) -> Kafka {
+    let connections = &workspace.environment().connections;
+    let login = |(name, connection): (&String, &Connection)| {
+        let Connection { password, registry, registry_password, .. } = connection.clone();
+        Some((name.clone(), KafkaLogin { brokers: Brokers::parse(&connection.url)?, password, registry, registry_password }))
+    };
+    let secrets = workspace::secrets(workspace, connections.values().flat_map(Connection::secrets));
+    Kafka::new(connections.iter().filter_map(login).collect(), secrets, root.to_path_buf())
+}
+
+/// Whether the environment has a connection to Kafka with this name.
+pub(crate) fn has_connection(workspace: &Workspace, name: &str) -> bool {
+    workspace.environment().connections.get(name).is_some_and(|connection| Brokers::parse(&connection.url).is_some())
+}
+
+/// The place of a topic, with the format that the registry has for it.
+pub(crate) fn location(kafka: &Kafka, connection: &str, topic: &str) -> Result<Location, CommandError> {
+    kafka.location(connection, topic)?.ok_or_else(|| invalid_name(topic))
+}
+
+fn invalid_name(topic: &str) -> CommandError {
+    CommandError::usage(format!("`{topic}` is not a valid name for a topic")).hint("use letters, digits, `.`, `_` and `-`")
+}
+
+/// The contract of a topic, which has its name, and the format of its messages. `None` if it has neither a schema nor JSON objects.
+pub(crate) fn contract(
+    kafka: &Kafka,
+    connection: &str,
+    topic: &str,
+    options: &Options,
+) -> Result<Option<(Imported, MessageFormat)>, CommandError> {
+    if !Topic::is_name(topic) {
+        return Err(invalid_name(topic));
+    }
+    // Later messages may differ, so a sample never proves that a field is required or unique.
+    let mut options = Options { name: options.name.clone().or_else(|| Some(contract_name(topic))), rows: Some(SAMPLE), ..options.clone() };
+    let directory = tempfile::tempdir().map_err(CommandError::io("create", "a temporary directory"))?;
+    let path = directory.path().join("topic");
+    let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize)? {
+        Described::Json(lines) if lines.is_empty() => return Ok(None),
+        Described::Json(lines) => {
+            runi_state::create_private_directory(&path).map_err(CommandError::io("create", &path))?;
+            let path = path.join("messages.jsonl");
+            std::fs::write(&path, lines).map_err(CommandError::io("write", &path))?;
+            let imported = import(Format::Json, &Input { name: topic, bytes: &[], path: Some(&path), options: &options })?;
+            return Ok(Some((imported, MessageFormat::Json)));
+        }
+        Described::Avro(schemas) => {
+            let main = schemas.last().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+            let name = main.as_ref().and_then(|main| main.get("name")?.as_str()?.rsplit('.').next());
+            if options.types.is_empty() {
+                options.types.extend(name.map(str::to_owned));
+            }
+            // A union defines several types, and its later branches may use the earlier ones.
+            (MessageFormat::Avro, Format::Avro, if schemas.len() == 1 { schemas.concat() } else { format!("[{}]", schemas.join(",")) })
+        }
+        Described::Protobuf { text, message, imports } => {
+            // The registry chooses these paths, and they must not leave the directory.
+            let is_inside = |name: &str| Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
+            for (name, text) in imports.iter().filter(|(name, _)| is_inside(name)) {
+                let file = directory.path().join(name);
+                file.parent()
+                    .map_or(Ok(()), std::fs::create_dir_all)
+                    .and_then(|()| std::fs::write(&file, text))
+                    .map_err(CommandError::io("write", &file))?;
+            }
+            if options.types.is_empty() {
+                options.types.extend(message);
+            }
+            (MessageFormat::Protobuf, Format::Protobuf, text)
+        }
+    };
+    Ok(Some((import(source, &Input { name: topic, bytes: text.as_bytes(), path: Some(&path), options: &options })?, format)))
+}
