@@ -156,7 +156,11 @@ fn every_example_runs() {
     assert!(all.len() > 40, "{all:?}");
     // `.ci/databases` and `.ci/artifacts` run those that need a server, and the tests of clusters those that need a cluster.
     let needs_server = |example: &&str| {
-        example.contains("postgres://") || example.contains("--connection") || example.contains("oci://") || needs_cluster(example)
+        example.contains("postgres://")
+            || example.contains("kafka://")
+            || example.contains("--connection")
+            || example.contains("oci://")
+            || needs_cluster(example)
     };
     for example in all.into_iter().filter(|example| !needs_server(example)) {
         // `runi init` needs a directory without a workspace.

@@ -40,9 +40,6 @@ pub(super) fn originals(
     digests: &[&String],
     options: &RunOptions,
 ) -> Result<Option<HashMap<u64, JsonRecord>>, EngineError> {
-    if matches!(source.format, runi_model::ir::Format::Kafka(_)) {
-        return Ok(None);
-    }
     // A table does not keep the order of its rows.
     let (Some(first), [digest], false) = (records.first(), digests, source.format.is_table()) else { return Ok(None) };
     let (location, wanted) =

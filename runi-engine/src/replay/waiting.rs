@@ -72,6 +72,8 @@ pub(super) fn waiting(pipeline: &Pipeline, log: &[RunRecord], options: &RunOptio
             None => {
                 // Several runs can read the same file, but its record is still one.
                 let content = run.and_then(|run| input_digests(run, &entry).first().copied()).unwrap_or(&entry.run_id);
+                // The offset of a message is enough to identify it.
+                let content = if runi_model::ir::scheme(&entry.file) == Some(runi_model::ir::KAFKA) { "" } else { content.as_str() };
                 let during = run.and_then(|run| run.interval.as_deref()).unwrap_or_default();
                 let id = blake3::hash(format!("{}\0{}\0{content}\0{during}\0{}", entry.source, entry.file, entry.row).as_bytes());
                 entry.id = id.to_hex().chars().take(16).collect();

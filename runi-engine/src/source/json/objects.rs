@@ -10,15 +10,13 @@ use crate::source::{SourceSpec, contract_schema};
 use arrow::datatypes::{DataType, SchemaRef};
 use std::sync::Arc;
 
+type Opened = (SchemaRef, Arc<dyn TextFormat>, Vec<Drift>);
+
 /// The schema, the format and the drift of objects that start with `head`. The fields in `elsewhere` do not come from the objects.
 ///
 /// # Errors
 /// When the contract does not allow the drift.
-pub(in crate::source) fn open(
-    spec: &SourceSpec<'_>,
-    head: &Head,
-    elsewhere: &[&str],
-) -> Result<(SchemaRef, Arc<dyn TextFormat>, Vec<Drift>), EngineError> {
+pub(in crate::source) fn open(spec: &SourceSpec<'_>, head: &Head, elsewhere: &[&str]) -> Result<Opened, EngineError> {
     let mut seen = sample(head);
     elsewhere.iter().for_each(|name| seen.add(name, DataType::Null));
     let (schema, mut keys) = spec.contract.map_or_else(|| infer(&seen), |contract| (contract_schema(contract), keys_of(contract)));

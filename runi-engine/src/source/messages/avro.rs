@@ -27,7 +27,7 @@ impl Reader {
 
     pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
         let mut input = Input { rest: body, names: &self.names, limit: out.len() + MAX_VALUE, out };
-        let whole = input.value(&self.schema, 0).and_then(|()| if input.rest.is_empty() { Ok(()) } else { Err("bytes are left over") });
+        let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() { Ok(()) } else { Err("bytes are left over") });
         whole.map_err(|why| format!("does not match its Avro schema: {why}"))
     }
 }

@@ -12,6 +12,9 @@ use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// Writes bytes as a JSON text.
+type WriteText = fn(&[u8], &mut Vec<u8>);
+
 #[derive(Debug, Clone)]
 pub(crate) struct Messages {
     pub(crate) partition: i32,
@@ -20,8 +23,8 @@ pub(crate) struct Messages {
     /// The size of the keys and the values. Headers do not count, because the pieces must not depend on the contract.
     size: usize,
     limits: ReadOptions,
-    /// Writes the value of a header as JSON. `None` if nobody needs headers.
-    header_value: Option<fn(&[u8], &mut Vec<u8>)>,
+    /// For the value of a header. `None` if nobody needs headers.
+    header_value: Option<WriteText>,
 }
 
 #[derive(Debug, Clone)]
@@ -39,7 +42,7 @@ pub(super) struct Message {
 impl Messages {
     /// No messages yet.
     pub(crate) fn like(contract: Option<&Contract>, options: &ReadOptions) -> Self {
-        let header_value = contract.and_then(|contract| contract.field(HEADERS)).map(|field| -> fn(&[u8], &mut Vec<u8>) {
+        let header_value = contract.and_then(|contract| contract.field(HEADERS)).map(|field| -> WriteText {
             match &field.ty {
                 DataType::Map(_, value) if **value == DataType::Binary => text::hex,
                 _ => |bytes, out| text::string(&String::from_utf8_lossy(bytes), out),
