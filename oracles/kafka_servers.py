@@ -1,10 +1,12 @@
-"""Small servers for `kafka_topics.py`: a schema registry, and a broker that only knows how to refuse a password."""
+"""Small servers for `kafka_topics.py`: a schema registry, and a broker with what the mock of librdkafka lacks."""
 
 import base64
+import contextlib
 import json
 import socketserver
 import struct
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
 
@@ -68,27 +70,60 @@ class RegistryRequest(BaseHTTPRequestHandler):
     do_POST = do_GET
 
 
-class Doorman(socketserver.ThreadingTCPServer):
-    """The mock brokers of librdkafka have no SASL. `logins` gets what clients send."""
+def batch(first, last, records, attributes=0):
+    """A batch from the offset `first` to `last`. `records` has the key and the value of the offsets that compaction has left."""
+    body = b""
+    for offset, (key, value) in records.items():
+        # Numbers below 64 need one byte.
+        record = bytes([0, 0, 2 * (offset - first), 2 * len(key), *key, 2 * len(value), *value, 0])
+        body += bytes([2 * len(record)]) + record
+    rest = struct.pack(">ibIhiqqqhii", 0, 2, 0, attributes, last - first, 0, 0, PRODUCER, 0, 0, len(records)) + body
+    return struct.pack(">qi", first, len(rest)) + rest
 
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), DoormanRequest)
-        self.logins = []
+
+PRODUCER, TRANSACTION, MARKER, END = 7, 0x10, 0x30, 12
+METADATA, HANDSHAKE, VERSIONS, AUTHENTICATE, FETCH, OFFSETS = 3, 17, 18, 36, 1, 2
 
 
-class DoormanRequest(socketserver.StreamRequestHandler):
+class Broker(socketserver.ThreadingTCPServer):
+    """Needs a password, and has one partition of the topic `t`: it is compacted, also at its end, and has an aborted transaction."""
+
+    def __init__(self, login):
+        super().__init__(("127.0.0.1", 0), BrokerRequest)
+        self.login = login
+        message = b"", b"{}"
+        self.log = [
+            batch(2, 5, {2: message, 4: message}),
+            batch(6, 7, {6: message, 7: message}, TRANSACTION),
+            batch(8, 8, {8: (bytes(4), bytes(6))}, MARKER),
+            batch(9, END - 1, {9: message}),
+        ]
+
+
+class BrokerRequest(socketserver.StreamRequestHandler):
+    def answer(self, key, request):
+        topic = struct.pack(">ihsii", 1, 1, b"t", 1, 0)
+        if key == VERSIONS:
+            known = [(0, 3, 3), (FETCH, 4, 4), (OFFSETS, 2, 2), (METADATA, 0, 0), (HANDSHAKE, 0, 1), (VERSIONS, 0, 3), (AUTHENTICATE, 0, 0)]
+            return struct.pack(">hb", 0, len(known) + 1) + b"".join(struct.pack(">hhhb", *api, 0) for api in known) + bytes(5)
+        if key == HANDSHAKE:
+            return struct.pack(">hih5s", 0, 1, 5, b"PLAIN")
+        if key == AUTHENTICATE:
+            return struct.pack(">hh7si", 0 if request[4:] == self.server.login else 58, 7, b"Invalid", 0)
+        if key == METADATA:
+            broker = struct.pack(">iih9si", 1, 1, 9, b"127.0.0.1", self.server.server_address[1])
+            # librdkafka reserves memory by the size of the answer, so a tiny one needs padding.
+            return broker + struct.pack(">ihhsihiiiiii", 1, 0, 1, b"t", 1, 0, 0, 1, 1, 1, 1, 1) + bytes(200)
+        if key == OFFSETS:
+            return bytes(4) + topic + struct.pack(">hqq", 0, -1, END if request[-8:] == b"\xff" * 8 else 2)
+        records = b"" if struct.unpack(">q", request[-12:-4]) == (END,) else b"".join(self.server.log)
+        time.sleep(0 if records else 0.05)
+        return bytes(4) + topic + struct.pack(">hqqiqqi", 0, END, END, 1, PRODUCER, 6, len(records)) + records
+
     def handle(self):
-        metadata, handshake, versions, authenticate = 3, 17, 18, 36
-        while size := self.rfile.read(4):
-            request = self.rfile.read(int.from_bytes(size, "big"))
-            key, version, number, name_length = struct.unpack(">hhih", request[:10])
-            if key == versions:
-                known = [(metadata, 0, 4), (handshake, 0, 1), (versions, 0, 3), (authenticate, 0, 0)]
-                answer = struct.pack(">hb", 0, len(known) + 1) + b"".join(struct.pack(">hhhb", *api, 0) for api in known) + bytes(5)
-            elif key == handshake:
-                answer = struct.pack(">hih", 0, 1, 5) + b"PLAIN"
-            else:
-                self.server.logins.append(request[14 + name_length :])
-                message = b"Authentication failed: Invalid username or password"
-                answer = struct.pack(">hh", 58, len(message)) + message + bytes(4)
-            self.wfile.write(struct.pack(">ii", len(answer) + 4, number) + answer)
+        with contextlib.suppress(ConnectionError):
+            while size := self.rfile.read(4):
+                request = self.rfile.read(int.from_bytes(size, "big"))
+                key, _, number, name_length = struct.unpack(">hhih", request[:10])
+                answer = self.answer(key, request[10 + name_length :])
+                self.wfile.write(struct.pack(">ii", len(answer) + 4, number) + answer)

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import uuid
+import warnings
 from decimal import Decimal
 from pathlib import Path
 
@@ -25,7 +26,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from deltalake import DeltaTable
 from grpc_tools import protoc
 
-from kafka_servers import Doorman, Registry, start
+from kafka_servers import Broker, Registry, start
 
 AT = dt.datetime(2026, 1, 2, 3, 4, 5, 678000, dt.timezone.utc)
 PASSWORD = "hunter2-of-the-tests"
@@ -56,7 +57,7 @@ PROTOS = {
           int64 id = 1; google.protobuf.Timestamp at = 2; Side side = 3; repeated string tags = 4; map<string, int64> counts = 5;
           geo.Place place = 6; optional string note = 7; google.protobuf.DoubleValue ratio = 8; bytes raw = 9;
         }
-        message Outer { message Other {} message Inner { string note = 3; int64 id = 4; } }""",
+        message Outer { message Other {} message Inner { bytes raw = 1; string note = 3; int64 id = 4; } }""",
 }
 
 EVERY = """Contract: Every
@@ -217,7 +218,7 @@ def reads_protobuf(world):
     world.workspace()
     world.run("contract", "gen", "--connection", "bus", "proto")
     contract = world.root / "contracts/proto.contract"
-    contract.write_text(contract.read_text().replace("(ns, ", "("))
+    contract.write_text(contract.read_text().replace(", ns)", ")"))
     world.load("proto", "format=protobuf, contract=Proto")
     rows = world.table("rows", "id")
     first = {"id": 1, "at": AT, "side": "BUY", "tags": ["a"], "counts": [("b", -2)], "place": {"city": "Ulm", "zip": -5}, "note": "", "ratio": 0.0}
@@ -267,26 +268,30 @@ def writes_all_formats(world):
 
 def starts_a_workspace(world):
     world.registry.authorization, world.root = None, world.directory
-    assert "6 topics" in world.run("init", "new", "--from", f"kafka://{world.brokers}", f"http://{world.host}")
+    world.send("plain", *(json.dumps({"id": number}) for number in range(30)))
+    assert "7 topics" in world.run("init", "new", "--from", f"kafka://{world.brokers}", f"http://{world.host}")
     world.root = world.directory / "new"
-    world.run("run", "load-proto", "load-avro")
-    expect([len(world.table(name, "id")) for name in ("proto", "avro")], [3, 2])
+    world.run("run", "load-proto", "load-avro", "load-plain")
+    expect([len(world.table(name, "id")) for name in ("proto", "avro", "plain")], [3, 2, 30])
 
 
-def tells_a_wrong_password(world):
-    doorman = start(Doorman())
-    world.workspace(f"kafka://bob@127.0.0.1:{doorman.server_address[1]}?tls=false")
-    world.write("contracts/every.contract", EVERY)
-    assert "E1902" in world.load("orders", "contract=Every", code=4)
-    expect(doorman.logins[0], f"\0bob\0{PASSWORD}".encode())
+def logs_in_and_reads_only_what_is_committed(world):
+    broker = start(Broker(f"\0bob\0{PASSWORD}".encode()))
+    world.workspace(f"kafka://bob@127.0.0.1:{broker.server_address[1]}?tls=false")
+    world.write("contracts/place.contract", "Contract: Place\n  _offset int64\n")
+    assert "E1902" in world.load("t", "contract=Place", code=4, password="another-password")
+    world.run("run")
+    expect([row["_offset"] for row in world.table("rows", "_offset")], [2, 4, 9])
 
 
 def main():
+    warnings.simplefilter("ignore", DeprecationWarning)
     parser = argparse.ArgumentParser()
     parser.add_argument("--runi", required=True)
     with tempfile.TemporaryDirectory() as directory:
         world = World(parser.parse_args().runi, directory)
-        for test in [reads_avro, reads_keys_and_hostile_avro, reads_protobuf, writes_all_formats, starts_a_workspace, tells_a_wrong_password]:
+        tests = [reads_avro, reads_keys_and_hostile_avro, reads_protobuf, writes_all_formats, starts_a_workspace]
+        for test in [*tests, logs_in_and_reads_only_what_is_committed]:
             test(world)
             print(f"ok: {test.__name__.replace('_', ' ')}", flush=True)
         world.producer.close()

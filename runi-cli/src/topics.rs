@@ -47,17 +47,19 @@ pub(crate) fn contract(
     if !Topic::is_name(topic) {
         return Err(invalid_name(topic));
     }
-    // Later messages may differ, so a sample never proves that a field is required or unique.
     let mut options = Options { name: options.name.clone().or_else(|| Some(contract_name(topic))), rows: Some(SAMPLE), ..options.clone() };
     let directory = tempfile::tempdir().map_err(CommandError::io("create", "a temporary directory"))?;
     let path = directory.path().join("topic");
-    let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize)? {
+    // One more message tells the importer that it has only seen a part.
+    let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize + 1)? {
         Described::Json(lines) if lines.is_empty() => return Ok(None),
         Described::Json(lines) => {
             runi_state::create_private_directory(&path).map_err(CommandError::io("create", &path))?;
             let path = path.join("messages.jsonl");
             std::fs::write(&path, lines).map_err(CommandError::io("write", &path))?;
-            let imported = import(Format::Json, &Input { name: topic, bytes: &[], path: Some(&path), options: &options })?;
+            let mut imported = import(Format::Json, &Input { name: topic, bytes: &[], path: Some(&path), options: &options })?;
+            // A later message can have the same key, and a source without an end can only check keys within a window.
+            imported.contracts.iter_mut().for_each(|contract| contract.keys.clear());
             return Ok(Some((imported, MessageFormat::Json)));
         }
         Described::Avro(schemas) => {
