@@ -283,6 +283,9 @@ impl Erasure<'_> {
             let or = if with.is_empty() { String::new() } else { format!(", or add `{}` if they are the person's own", with.join(" ")) };
             problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
         }
+        if matches!(place.location.format, Format::Kafka(_)) && place.report.kind != PlaceKind::Source && found.rows > 0 {
+            problems.push("only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention".to_owned());
+        }
         if seen.has_unreadable {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
         }
@@ -328,7 +331,7 @@ impl Erasure<'_> {
     fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
         // The log of a table can know the values of files that are gone.
         let may_have = place.report.found.own() > 0 || place.location.format == Format::Delta && place.columns().next().is_some();
-        if place.report.kind == PlaceKind::Source || !may_have {
+        if place.report.kind == PlaceKind::Source || matches!(place.location.format, Format::Kafka(_)) || !may_have {
             return Ok(());
         }
         if let Some(other) = waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0) {

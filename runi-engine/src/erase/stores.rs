@@ -77,9 +77,6 @@ impl<'a> Store<'a> {
             Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| table.erase(sieve, &self.options.connectors, check)),
             Format::Postgres { .. } => self.in_database(sieve, false),
             _ if self.search(sieve)?.rows == 0 => Ok(Found::default()),
-            Format::Kafka(_) => Err(EngineError::engine(format!("cannot remove messages from `{}`", self.location.path))(
-                "only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention",
-            )),
             _ => self.rewrite(sieve),
         }
     }

@@ -59,6 +59,9 @@ impl Fetcher {
         if let Some(earlier) = earlier {
             starts.extend(earlier.cursors.iter().map(|(partition, cursor)| (*partition, cursor.next)));
             if offsets.iter().all(|(partition, range)| range.is_empty() || starts.get(partition) == Some(&range.start)) {
+                // The brokers may have been away since the last read, and be back now.
+                while earlier.consumer.poll(Duration::ZERO).is_some() {}
+                *lock(&earlier.consumer.context().0) = Reported::default();
                 return Ok(earlier);
             }
         }
@@ -86,7 +89,6 @@ impl Fetcher {
         let (partition, events) = (messages.partition, consumer.context());
         let cursor = cursors.get_mut(&partition).ok_or_else(|| EngineError::bug("cannot read a topic", "a partition is not assigned"))?;
         while consumer.poll(Duration::ZERO).is_some() {}
-        *lock(&events.0) = Reported::default();
         let mut waits_since = None;
         while cursor.next < end && !messages.is_full() {
             if let Some(early) = cursor.early.take_if(|early| early.offset().cast_unsigned() < end) {
