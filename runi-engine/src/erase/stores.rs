@@ -114,7 +114,11 @@ impl<'a> Store<'a> {
     fn read(&self, contract: &Contract, each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>) -> Result<(), EngineError> {
         let (files, is_source) = (self.files(), self.place.report.kind == PlaceKind::Source);
         let mut checked = |decoded: Decoded| {
-            if !is_source && (!decoded.malformed.is_empty() || !decoded.failures.is_empty()) {
+            // Others write to a topic, too, and it is never written again.
+            if !is_source
+                && !matches!(self.location.format, Format::Kafka(_))
+                && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
+            {
                 let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
                 return Err(EngineError::engine(format!("cannot read `{}`", self.location.path))(why));
             }

@@ -20,7 +20,7 @@ const WITHOUT_EXAMPLES: &[(&str, &str)] = &[
 fn is_run_time(code: &str) -> bool {
     let is_of_compiler = code.starts_with("E131") || code == diagnostics::cluster::IDLE_EXECUTORS.id;
     !is_of_compiler
-        && code.get(1..3).is_some_and(|group| ["08", "09", "10", "11", "12", "13", "14", "15", "16", "17", "18"].contains(&group))
+    !is_of_compiler && code.get(1..3).is_some_and(|group| group >= "08")
 }
 
 fn part<'s>(page: &'s [Section], title: &str) -> Option<&'s Section> {
