@@ -4,7 +4,7 @@ use crate::slice::{Mount, SPILLS};
 use runi_api::v1::Run;
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::Graph;
-use runi_model::ir::{Pipeline, scheme};
+use runi_model::ir::{Pipeline, RecordFormat, scheme};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -82,11 +82,15 @@ impl Places {
             Ok(())
         };
         let is_local = |path: &&str| scheme(path).is_none();
-        for (path, _) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
-            add(known_part(path), false)?;
+        for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
+            // A database has its journal beside its file, whose path is followed by the table.
+            let directory = Path::new(path).ancestors().nth(2).filter(|_| format == RecordFormat::Database);
+            add(directory.unwrap_or_else(|| known_part(path)), false)?;
         }
         let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
-        for path in pipeline.sinks.iter().map(|sink| sink.location.path.as_str()).chain(alerts).filter(is_local) {
+        for path in
+            pipeline.sinks.iter().map(|sink| sink.location.database_file().unwrap_or(&sink.location.path)).chain(alerts).filter(is_local)
+        {
             let known = known_part(path);
             add(if known == Path::new(path) { known.parent().unwrap_or(Path::new("")) } else { known }, true)?;
         }

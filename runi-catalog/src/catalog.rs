@@ -105,7 +105,9 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
     let path = &sink.location.path;
     match (outputs, &sink.location.format, path.rsplit_once('/')) {
         (None, ..) => path.clone(),
-        (_, Format::Postgres { .. }, Some((database, table))) => format!("{database}/{environment}_{table}"),
+        (_, Format::Postgres { .. } | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
+            format!("{database}/{environment}_{table}")
+        }
         _ if path.starts_with(runi_state::DIRECTORY) => path.clone(),
         (Some(outputs), ..) => path_in_place(outputs, path),
     }

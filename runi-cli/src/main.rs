@@ -6,6 +6,7 @@ mod cli;
 mod cluster;
 mod commands;
 mod comparison;
+mod database_tables;
 mod emitted_crate;
 mod error;
 mod files;

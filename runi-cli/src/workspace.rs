@@ -6,13 +6,13 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_engine::connector::{Connectors, Login, OwnPlace, Postgres, StoreSettings, configure_stores};
+use runi_engine::connector::{Connectors, Databases, Login, OwnPlace, Postgres, StoreSettings, configure_stores};
 use runi_engine::run::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace};
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
-use runi_model::ir::{Format, Location, POSTGRES, Pipeline};
+use runi_model::ir::{Format, Location, POSTGRES, Pipeline, System};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -132,6 +132,8 @@ pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
     let connectors = Connectors::default()
         .with(POSTGRES, Arc::new(databases(workspace, root)))
         .with_secrets(root, move |reference| secret(&environment, reference));
+    let others = Arc::new(other_databases(workspace, root));
+    let connectors = System::ALL.into_iter().fold(connectors, |connectors, system| connectors.with(system.name(), others.clone()));
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
         None => connectors,
@@ -144,26 +146,37 @@ pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnPlace> {
     environment.outputs.clone().map(|path| OwnPlace { path, environment: environment.name.clone() })
 }
 
-/// The databases of the workspace's environment.
+/// The PostgreSQL databases of the workspace's environment.
 pub(crate) fn databases(workspace: &Workspace, root: &Path) -> Postgres {
+    let (logins, passwords) = logins(workspace);
+    Postgres::new(logins, passwords, root.to_path_buf())
+}
+
+/// Its MySQL databases, and the files of SQLite and DuckDB.
+pub(crate) fn other_databases(workspace: &Workspace, root: &Path) -> Databases {
+    let (logins, passwords) = logins(workspace);
+    Databases::new(logins, passwords, root.to_path_buf())
+}
+
+fn logins(workspace: &Workspace) -> (BTreeMap<String, Login>, SecretOrigins) {
     let connections = &workspace.environment().connections;
     let login = |(name, connection): (&String, &Connection)| {
         (name.clone(), Login { url: connection.url.clone(), password: connection.password.clone() })
     };
     let passwords = secrets(workspace, connections.values().filter_map(|connection| connection.password.as_ref()));
-    Postgres::new(connections.iter().map(login).collect(), passwords, root.to_path_buf())
+    (connections.iter().map(login).collect(), passwords)
 }
 
 /// How a data file, or the directory of a table, is read. `key` is the reference of the secret that encrypts the file.
 pub(crate) fn data_location(global: &Global, data: &str, key: Option<&String>) -> Result<Location, CommandError> {
     let path = std::path::absolute(global.directory().join(data)).map_err(CommandError::io("use", data))?;
     let text = path.to_string_lossy().replace('\\', "/");
-    let location = match Location::from_path(&*text) {
+    let location = match crate::database_tables::table_in_file(&text).or_else(|| Location::from_path(&*text)) {
         Some(location) => location,
         None if path.is_dir() => Location::new(text, Format::Delta),
         None => {
             return Err(CommandError::usage(format!("the format of `{}` cannot be detected", path.display()))
-                .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file, or the directory of a Delta table"));
+                .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file, the directory of a Delta table, or a table of a database file: `shop.db/orders`"));
         }
     };
     match (location.format, key) {

@@ -303,6 +303,7 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
     let keys = pipeline.secrets().map(|reference| (reference.clone(), environment.secret(reference) == Some(SecretSource::Generate)));
     let passwords = pipeline.locations().filter_map(|location| match &location.format {
         Format::Postgres { connection } => environment.connections.get(connection)?.password.as_ref(),
+        Format::Database { connection, .. } => environment.connections.get(connection.as_ref()?)?.password.as_ref(),
         _ => None,
     });
     let has_bucket = pipeline.locations().map(|location| &location.path).chain(&environment.outputs).any(|path| is_bucket(path));

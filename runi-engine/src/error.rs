@@ -2,7 +2,7 @@
 
 use crate::mask::Unreadable;
 use crate::sink::Unfinished;
-use runi_model::ir::{POSTGRES, scheme};
+use runi_model::ir::{POSTGRES, System, scheme};
 use runi_state::StateError;
 use std::fmt;
 use std::path::PathBuf;
@@ -46,6 +46,8 @@ pub enum EngineError {
          `[env.NAME.connections]` in `Runi.toml`, or choose the environment with `--env`"
     )]
     NoConnection { connection: String },
+    #[error("`{path}` needs the program `duckdb`, which is not in `PATH`; install it, for example with `pip install duckdb-cli`")]
+    NoDuckDb { path: String },
     /// A file cannot be read in the format of its source.
     #[error("source `{source_name}`: `{file}` {message}")]
     BadInput {
@@ -159,7 +161,11 @@ pub enum EngineError {
 }
 
 fn missing(pattern: &str) -> String {
-    if scheme(pattern) == Some(POSTGRES) { format!("the table `{pattern}` does not exist") } else { format!("no file matches `{pattern}`") }
+    if scheme(pattern).is_some_and(|scheme| scheme == POSTGRES || System::parse(scheme).is_some()) {
+        format!("the table `{pattern}` does not exist")
+    } else {
+        format!("no file matches `{pattern}`")
+    }
 }
 
 fn quoted<T: fmt::Display>(names: impl IntoIterator<Item = T>) -> String {
@@ -172,6 +178,7 @@ impl EngineError {
     pub fn code(&self) -> &'static str {
         match self {
             Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
+            Self::NoDuckDb { .. } => "E2001",
             Self::Io { .. } => "E0801",
             Self::NoInput { .. } => "E0802",
             Self::BadInput { .. } => "E0803",
@@ -204,6 +211,7 @@ impl EngineError {
             Self::Io { .. }
             | Self::NoConnector { .. }
             | Self::NoConnection { .. }
+            | Self::NoDuckDb { .. }
             | Self::NoInput { .. }
             | Self::Changed { .. }
             | Self::Secret { .. }

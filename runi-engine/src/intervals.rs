@@ -114,7 +114,7 @@ impl<'a> Notes<'a> {
 fn place(sink: &SinkNode, location: Location) -> Location {
     let fixed = location.path.split("${").next().unwrap_or_default();
     let is_directory = location.format == Format::Delta || !sink.partition.is_empty();
-    if matches!(location.format, Format::Postgres { .. }) || is_directory && fixed == location.path {
+    if location.format.is_database() || is_directory && fixed == location.path {
         return location;
     }
     let directory = fixed.rfind('/').and_then(|at| fixed.get(..=at)).unwrap_or("./");

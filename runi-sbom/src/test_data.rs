@@ -29,7 +29,10 @@ pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&Commit>) -> BTreeS
         for (name, SourceNode { location, .. }) in sources(pipeline) {
             let (scenario, path) = (&pipeline.slug, &location.path);
             // The test itself explains why it cannot read these.
-            let is_unreadable = location.scheme().is_some() || Path::new(path).has_root() || location.encryption_key().is_some();
+            let is_unreadable = location.scheme().is_some()
+                || location.format.is_database()
+                || Path::new(path).has_root()
+                || location.encryption_key().is_some();
             if !is_unreadable && commit.is_none_or(|commit| committed(pipeline, commit).all(|known| known != path)) {
                 let extension = Path::new(path).extension().and_then(|extension| extension.to_str());
                 let file = format!("golden/{name}.{}", extension.filter(|known| ["csv", "jsonl"].contains(known)).unwrap_or("jsonl"));

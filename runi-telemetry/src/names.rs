@@ -23,7 +23,9 @@ impl Places {
     pub(crate) fn output(&self, path: &str) -> String {
         let Some(own) = &self.own else { return path.to_owned() };
         match path.rsplit_once('/') {
-            Some((database, table)) if scheme(path) == Some(POSTGRES) => format!("{database}/{}_{table}", own.environment),
+            Some((database, table)) if matches!(scheme(path), Some(POSTGRES | "mysql")) => {
+                format!("{database}/{}_{table}", own.environment)
+            }
             _ if path.starts_with(".runi") => path.to_owned(),
             _ => runi_model::ir::path_in_place(&own.path, path),
         }
@@ -36,10 +38,10 @@ impl Places {
         };
         let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
         match (scheme, TableName::of_address(place).zip(path.split_once('/'))) {
-            (POSTGRES, Some((table, (database, _)))) => {
+            (POSTGRES | "mysql", Some((table, (database, _)))) => {
                 let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-                let port = if has_port { "" } else { ":5432" };
-                (format!("{POSTGRES}://{server}{port}"), format!("{database}.{}.{}", table.schema, table.name))
+                let (port, schema) = if scheme == POSTGRES { (":5432", format!("{}.", table.schema)) } else { (":3306", String::new()) };
+                (format!("{scheme}://{server}{}", if has_port { "" } else { port }), format!("{database}.{schema}{}", table.name))
             }
             _ => {
                 let scheme =
@@ -96,6 +98,7 @@ mod tests {
             ("s3a://bucket/raw/*.parquet", "s3://bucket", "raw"),
             ("gs://bucket/*", "gs://bucket", "/"),
             ("abfs://box@me.dfs.core.windows.net/a.csv", "abfss://box@me.dfs.core.windows.net", "a.csv"),
+            ("mysql://db/crm/orders", "mysql://db:3306", "crm.orders"),
             ("postgres://db/crm/sales.orders", "postgres://db:5432", "crm.sales.orders"),
             ("postgres://db:6432/crm/public.v1%2Eorders", "postgres://db:6432", "crm.public.v1.orders"),
             ("https://ann:hunter2@example.com/a@b.csv?token=hunter2", "https://example.com", "a@b.csv"),

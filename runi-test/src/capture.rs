@@ -103,6 +103,8 @@ pub enum CaptureError {
         "tests read only the workspace, but the source `{source_name}` reads `{path}`; name a file for it: `@golden({source_name}=\"…\", …)`"
     )]
     Outside { source_name: String, path: String },
+    #[error("tests open no databases, but the source `{source_name}` reads one; name a file for it: `@golden({source_name}=\"…\", …)`")]
+    Database { source_name: String },
     #[error("tests have no secrets, but the source `{source_name}` is encrypted; name a file for it: `@golden({source_name}=\"…\", …)`")]
     Encrypted { source_name: String },
     #[error("the output is too large to be compared; use fewer rows")]
@@ -136,6 +138,9 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
             source.location = Location::new(NO_ROWS, Format::parquet());
         } else if source.location.encryption_key().is_some() {
             return Err(CaptureError::Encrypted { source_name: node.name.clone() });
+        }
+        if source.location.database_file().is_some() {
+            return Err(CaptureError::Database { source_name: node.name.clone() });
         }
         // The engine keeps relative paths inside of the root. An environment can set others.
         let path = Path::new(&source.location.path);

@@ -14,6 +14,7 @@ mod comment;
 mod compatibility;
 mod contract_history;
 mod coverage;
+mod databases;
 mod deletion_vectors;
 mod diff;
 mod documents;

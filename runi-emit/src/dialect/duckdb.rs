@@ -88,7 +88,7 @@ impl Dialect for DuckDb {
                 compression(*chosen),
             ),
             Format::Parquet { .. } => format!("read_parquet({path}{by_name})"),
-            Format::Arrow | Format::Delta | Format::Postgres { .. } => return None,
+            Format::Arrow | Format::Delta | Format::Database { .. } | Format::Postgres { .. } => return None,
         };
         Some((listing, format!("select row_number() over () as {}, *\nfrom {rows}", quote::name(ROW))))
     }

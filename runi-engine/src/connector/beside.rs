@@ -18,7 +18,9 @@ impl OwnPlace {
     pub fn of(&self, location: &Location) -> Location {
         let path = &location.path;
         let path = match (&location.format, path.rsplit_once('/')) {
-            (Format::Postgres { .. }, Some((database, table))) => format!("{database}/{}_{table}", self.environment),
+            (Format::Postgres { .. } | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
+                format!("{database}/{}_{table}", self.environment)
+            }
             // The state of the workspace, such as quarantines.
             _ if path.starts_with(state::DIRECTORY) => path.clone(),
             _ => path_in_place(&self.path, path),

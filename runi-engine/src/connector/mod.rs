@@ -33,14 +33,19 @@
 
 mod background;
 mod beside;
+mod databases;
 mod file;
 mod local;
 mod log;
 pub(crate) mod object;
 mod postgres;
+mod staged;
+mod tls;
 
 pub use crate::file_key::FileKey;
 pub use beside::OwnPlace;
+pub use databases::Databases;
+pub(crate) use databases::what_remains;
 pub use file::{Blob, DataFile, ReadAt};
 pub(crate) use file::{OpenFile, Reader};
 pub use local::Local;
@@ -236,7 +241,9 @@ impl Connectors {
     /// # Errors
     /// When no connector supports the scheme of the address.
     pub fn get(&self, location: &Location) -> Result<&dyn Connector, EngineError> {
-        self.of_scheme(location.scheme()).ok_or_else(|| EngineError::NoConnector { path: location.path.clone() })
+        // A table in a database file has a path, but the connector of its system.
+        let scheme = location.database_file().map_or_else(|| location.scheme(), |_| Some(location.format.name()));
+        self.of_scheme(scheme).ok_or_else(|| EngineError::NoConnector { path: location.path.clone() })
     }
 
     /// `None` is the scheme of paths.

@@ -320,6 +320,12 @@ impl Erasure<'_> {
         if matches!(place.location.format, Format::Postgres { .. }) && place.report.kind != PlaceKind::Source && found.rows > 0 {
             place.report.notes.push("the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log".to_owned());
         }
+        if let Format::Database { system, .. } = place.location.format
+            && place.report.kind != PlaceKind::Source
+            && found.rows > 0
+        {
+            place.report.notes.push(crate::connector::what_remains(system).to_owned());
+        }
         place.report.found = found;
         place.report.problems.extend(problems);
     }

@@ -75,7 +75,7 @@ impl<'a> Store<'a> {
     pub(super) fn erase(&self, sieve: &mut Sieve, check: &dyn Fn() -> Result<(), EngineError>) -> Result<Found, EngineError> {
         match self.location.format {
             Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| table.erase(sieve, &self.options.connectors, check)),
-            Format::Postgres { .. } => self.in_database(sieve, false),
+            Format::Postgres { .. } | Format::Database { .. } => self.in_database(sieve, false),
             _ if self.search(sieve)?.rows == 0 => Ok(Found::default()),
             _ => self.rewrite(sieve),
         }

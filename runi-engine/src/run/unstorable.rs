@@ -30,10 +30,10 @@ impl Flaw {
         }
     }
 
-    fn reason(self, column: &str) -> Reason {
+    fn reason(self, column: &str, store: &str) -> Reason {
         let (title, error) = match self {
-            Self::NotFinite => ("is finite", "NaN or infinity, which JSON does not support"),
-            Self::ZeroByte => ("has no zero byte", "a zero byte, which PostgreSQL cannot store"),
+            Self::NotFinite => ("is finite", format!("NaN or infinity, which {store} does not support")),
+            Self::ZeroByte => ("has no zero byte", "a zero byte, which PostgreSQL cannot store".to_owned()),
         };
         Reason {
             rule: format!("{}:{column}", self.rule().0),
@@ -44,13 +44,14 @@ impl Flaw {
 
     /// Whether a column can have this flaw when it is written.
     fn concerns(self, format: &Format, ty: &DataType, mask: Option<&Mask>) -> bool {
-        let is_json = match format {
+        let lacks_floats = match format {
             Format::Json { .. } => true,
             Format::Csv(_) | Format::Postgres { .. } => ty.is_nested(),
+            Format::Database { system, .. } => !system.has_all_floats(),
             Format::Parquet { .. } | Format::Arrow | Format::Delta => false,
         };
         match self {
-            Self::NotFinite => is_json && contains(ty, DataType::is_floating) && !mask.is_some_and(Mask::hides_infinity),
+            Self::NotFinite => lacks_floats && contains(ty, DataType::is_floating) && !mask.is_some_and(Mask::hides_infinity),
             // A missing row must not reveal what a mask hides.
             Self::ZeroByte => matches!(format, Format::Postgres { .. }) && contains(ty, is_text) && mask.is_none(),
         }
@@ -62,6 +63,8 @@ impl Flaw {
 pub(crate) struct Unstorable {
     pub(crate) flaw: Flaw,
     columns: Vec<usize>,
+    /// What cannot store the values, for messages.
+    store: String,
 }
 
 impl Unstorable {
@@ -71,7 +74,8 @@ impl Unstorable {
         let with = |flaw: Flaw| {
             let fields = schema.fields().iter().enumerate();
             let fields = fields.filter(|(_, field)| flaw.concerns(&location.format, field.data_type(), mask(field.name())));
-            Self { flaw, columns: fields.map(|(at, _)| at).collect() }
+            let store = if let Format::Database { system, .. } = location.format { system.to_string() } else { "JSON".to_owned() };
+            Self { flaw, store, columns: fields.map(|(at, _)| at).collect() }
         };
         Flaw::ALL.into_iter().map(with).filter(|found| !found.columns.is_empty()).collect()
     }
@@ -88,7 +92,7 @@ impl Unstorable {
         let broken =
             |at: &&usize| batch.columns().get(**at).and_then(|column| flawed(&column.slice(row, 1), self.flaw)).is_some_and(|b| b.value(0));
         let fields = self.columns.iter().filter(broken).filter_map(|at| batch.schema_ref().fields().get(*at));
-        fields.map(|field| self.flaw.reason(field.name())).collect()
+        fields.map(|field| self.flaw.reason(field.name(), &self.store)).collect()
     }
 }
 

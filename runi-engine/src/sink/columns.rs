@@ -34,7 +34,7 @@ pub(crate) fn substitute(format: &Format, ty: &DataType) -> Option<DataType> {
     match format {
         Format::Parquet { .. } => parquet_type(ty),
         Format::Delta => delta_type(ty).ok().flatten(),
-        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Postgres { .. } => None,
+        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Database { .. } | Format::Postgres { .. } => None,
     }
 }
 

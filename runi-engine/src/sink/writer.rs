@@ -92,7 +92,7 @@ impl Encoding {
     pub(super) fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
             Format::Csv(_) | Format::Json { .. } | Format::Arrow => columns::plain_fields(schema),
-            Format::Parquet { .. } | Format::Delta => columns::parquet_fields(schema),
+            Format::Parquet { .. } | Format::Delta | Format::Database { .. } => columns::parquet_fields(schema),
             Format::Postgres { .. } => columns::postgres_fields(schema),
         }
     }
@@ -102,7 +102,9 @@ impl Encoding {
         Ok(match &self.location.format {
             Format::Csv(format) => Box::new(CsvEncoder::new(compressed(output, format.compression)?, format.clone(), fields)),
             Format::Json { compression } => Box::new(JsonEncoder::new(compressed(output, *compression)?, fields)),
-            Format::Parquet { .. } => Box::new(ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?),
+            Format::Parquet { .. } | Format::Database { .. } => {
+                Box::new(ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?)
+            }
             Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
             Format::Delta => return Err(EncodeError::Unsupported("a table is not one file".to_owned())),

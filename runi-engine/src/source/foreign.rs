@@ -25,7 +25,7 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
     (b"BZh", "is packed with bzip2", "unpack it with `bunzip2`"),
     (b"\xFD7zXZ\0", "is packed with xz", "unpack it with `unxz`"),
     (b"7z\xBC\xAF\x27\x1C", "is a 7z archive", "unpack it with `7z x`"),
-    (b"SQLite format 3\0", "is an SQLite database", "export its table as CSV"),
+    (b"SQLite format 3\0", "is an SQLite database", "read it with `type=sqlite` and `table=`"),
     (b"Obj\x01", "is an Avro file", "convert it to Parquet or JSON lines"),
     (b"ORC", "is an ORC file", "convert it to Parquet"),
     (b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1", "is an old Excel or Word file", "export it as CSV"),

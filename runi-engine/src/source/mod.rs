@@ -92,7 +92,7 @@ impl SourceSpec<'_> {
     pub fn compression(&self) -> Compression {
         match self.location.format {
             Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
-            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Postgres { .. } => Compression::None,
+            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Database { .. } | Format::Postgres { .. } => Compression::None,
         }
     }
 }
@@ -267,7 +267,7 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
         Format::Json { .. } => json::open(spec, files, options),
         Format::Parquet { .. } => typed::open_parquet(spec, files, options),
         Format::Arrow => typed::open_arrow(spec, files, options),
-        Format::Delta | Format::Postgres { .. } => {
+        Format::Delta | Format::Database { .. } | Format::Postgres { .. } => {
             Err(EngineError::Engine { context: format!("cannot open source `{}`", spec.name), message: "a table is not a file".to_owned() })
         }
     }

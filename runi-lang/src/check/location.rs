@@ -1,6 +1,7 @@
 //! Where sources read and sinks write: from the arguments of a tag and the rebindings of the environment.
 
 mod arguments;
+mod databases;
 
 use super::ctx::Ctx;
 use super::interval::{BOUNDS, of_any_interval};
@@ -14,7 +15,7 @@ use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
 use runi_model::glob::MAX_PATH;
-use runi_model::ir::{ConnectorType, Location, POSTGRES, scheme};
+use runi_model::ir::{ConnectorType, Location, POSTGRES, System, scheme};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ impl EndpointKind {
                 "contract" | "on" | "name" | "metadata" => true,
                 // Files are always replaced as a whole.
                 "mode" | "by" | "delete" => !is_file,
-                "partition" => !is_file && new_type != POSTGRES,
+                "partition" => !is_file && new_type != POSTGRES && System::parse(new_type).is_none(),
                 _ => false,
             },
         }
@@ -88,6 +89,7 @@ pub(super) fn written_path(
     let value = |key: &str| arguments.get(key).and_then(|(text, _)| interpolate(text, vars, has_interval).ok());
     match (value("path"), value("table"), value("connection")) {
         (Some(path), None, _) => Some(normalize_path(&path)),
+        (Some(path), Some(table), None) => Some(Location::in_file(System::parse(&value("type")?)?, &normalize_path(&path), &table)?.path),
         (None, Some(table), None) => Some(table_path(vars, &table)),
         (None, Some(table), Some(connection)) => {
             let url = &environment.connections.get(&connection)?.url;

@@ -234,7 +234,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             endpoint.location.as_ref().filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
         {
             // The files of an interval are known when it runs. Until then, those of any interval are enough.
-            let location = Location { path: of_any_interval(&location.path), ..location.clone() };
+            let location = Location { path: of_any_interval(location.database_file().unwrap_or(&location.path)), ..location.clone() };
             let kind = match sources::requirement_kind(&location) {
                 RequirementKind::Glob if matches!(endpoint.since, Some(Since::Last)) => RequirementKind::NewFiles,
                 kind => kind,

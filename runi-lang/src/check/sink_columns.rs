@@ -16,7 +16,7 @@ use runi_model::contract::{Field, Mask};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::contracts::bad_mask;
 use runi_model::diagnostics::sinks::{dropped_columns, null_mask_required, unsupported_by_format};
-use runi_model::ir::{ColumnLineage, Format, SinkColumn, SinkLineage};
+use runi_model::ir::{ColumnLineage, Format, SinkColumn, SinkLineage, System};
 use runi_model::sql::{ColumnRef, MaskSet};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeMap;
@@ -55,6 +55,12 @@ pub(super) fn check_format(checker: &ScenarioChecker<'_, '_>, columns: &[SinkCol
     let format = match endpoint.location.as_ref().map(|location| &location.format) {
         Some(Format::Parquet { .. }) => "Parquet",
         Some(Format::Delta) => "Delta",
+        Some(Format::Database { system, .. }) => {
+            for column in columns.iter().filter(|column| !has_type(*system, &column.ty)) {
+                checker.ctx.emit(unsupported_by_format(place.clone(), &column.name, &column.ty, &system.to_string()));
+            }
+            return;
+        }
         _ => return,
     };
     for column in columns {
@@ -66,6 +72,21 @@ pub(super) fn check_format(checker: &ScenarioChecker<'_, '_>, columns: &[SinkCol
         if !is_supported {
             checker.ctx.emit(unsupported_by_format(place.clone(), &column.name, &column.ty, format));
         }
+    }
+}
+
+/// Whether a column of a database can keep all values of a type.
+fn has_type(system: System, ty: &DataType) -> bool {
+    match (system, ty) {
+        (_, DataType::Interval | DataType::Null)
+        | (System::Sqlite, DataType::UInt64)
+        | (System::MySql, DataType::Timestamp { unit: TimeUnit::Nanosecond, .. } | DataType::Decimal { scale: 31.., .. })
+        | (System::DuckDb, DataType::Timestamp { unit: TimeUnit::Nanosecond, zone: Some(_) }) => false,
+        // The others store these as JSON.
+        (System::DuckDb, DataType::List(item)) => has_type(system, item),
+        (System::DuckDb, DataType::Map(key, value)) => has_type(system, key) && has_type(system, value),
+        (System::DuckDb, DataType::Struct(parts)) => parts.iter().all(|(_, part)| has_type(system, part)),
+        _ => true,
     }
 }
 

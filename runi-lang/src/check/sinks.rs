@@ -291,7 +291,11 @@ fn check_sink(
         }
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         partition = write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        if matches!(endpoint.location.as_ref().map(|location| &location.format), Some(Format::Json { .. })) {
+        let format = endpoint.location.as_ref().map(|location| &location.format);
+        let lacks_floats = matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
+        if lacks_floats || matches!(format, Some(Format::Json { .. })) {
+            let rule =
+                if lacks_floats { "the rule of the database that floats are finite" } else { "the rule of JSON that floats are finite" };
             // Rows with NaN or infinity are quarantined.
             let mask = |col: &TracedColumn| entry.as_ref()?.binding.contract.field(&col.column.name)?.sensitivity.mask.as_ref();
             let is_float = |col: &&TracedColumn| {
@@ -299,9 +303,7 @@ fn check_sink(
                 let is_shown = is_written && mask(col).is_none_or(|mask| !mask.hides_infinity());
                 has_floats(&col.column.ty) && !col.is_unchanged() && is_shown
             };
-            cols.iter()
-                .filter(is_float)
-                .for_each(|col| rows.add(place.clone(), "the rule of JSON that floats are finite", col.value.clone()));
+            cols.iter().filter(is_float).for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
         }
         let contract = entry.as_ref().map(|entry| &entry.binding.contract);
         checked.choices.add(&rows, &cells.unmasked, contract.and_then(|contract| contract.classification), target);

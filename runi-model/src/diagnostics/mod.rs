@@ -22,6 +22,7 @@ macro_rules! codes {
 pub mod artifacts;
 pub mod cluster;
 pub mod contracts;
+pub mod databases;
 pub mod emit;
 pub mod git;
 pub mod goldens;
@@ -53,6 +54,7 @@ const GROUPS: &[&[&Code]] = &[
     privacy::ALL,
     workspace::ALL,
     run::ALL,
+    databases::ALL,
     git::ALL,
     goldens::ALL,
     history::ALL,

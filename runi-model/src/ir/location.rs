@@ -1,5 +1,7 @@
 //! Where data is, and how it is encoded there.
 
+use super::System;
+use super::database::mysql_database;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -45,8 +47,9 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
     planned_stream("kafka"),
     planned_stream("pulsar"),
     planned_stream("kinesis"),
-    planned("mysql"),
-    planned("sqlite"),
+    available("mysql", &[("connection", None), ("table", None)]),
+    available("sqlite", &[("path", None), ("table", None)]),
+    available("duckdb", &[("path", None), ("table", None)]),
     planned("snowflake"),
     planned("bigquery"),
     planned("redshift"),
@@ -106,6 +109,13 @@ pub enum Format {
     /// Arrow IPC files.
     Arrow,
     Delta,
+    /// A table of MySQL, SQLite or DuckDB.
+    Database {
+        system: System,
+        /// How the environment logs in. `None` for a file.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        connection: Option<String>,
+    },
     /// A table of a PostgreSQL database.
     Postgres {
         /// How the environment logs in.
@@ -204,6 +214,10 @@ impl Location {
     /// A table such as `sales.orders` of the database at `url`. Without a schema, it is in `public`. `None` if the name is invalid.
     #[must_use]
     pub fn in_database(url: &str, connection: &str, table: &str) -> Option<Self> {
+        if let Some(database) = mysql_database(url) {
+            let format = Format::Database { system: System::MySql, connection: Some(connection.to_owned()) };
+            return Some(Self::new(format!("{database}/{}", System::MySql.table(table)?.in_address()), format));
+        }
         let path = format!("{}/{}", database(url)?, super::TableName::parse(table)?.in_address());
         Some(Self::new(path, Format::Postgres { connection: connection.to_owned() }))
     }
@@ -231,7 +245,7 @@ pub const POSTGRES: &str = "postgres";
 /// `postgresql://ann@host:5432/crm?sslmode=require`. `None` if the URL is not that of a database, or if its settings name another one.
 #[must_use]
 pub fn database(url: &str) -> Option<String> {
-    let (_, rest) = url.split_once("://").filter(|(scheme, _)| [POSTGRES, "postgresql"].contains(scheme))?;
+    let Some((POSTGRES | "postgresql", rest)) = url.split_once("://") else { return mysql_database(url) };
     let settings = rest.split_once('?').map_or("", |(_, settings)| settings);
     let elsewhere = |name: &str| ["host", "hostaddr", "port", "dbname"].contains(&name) || name.contains('%');
     if settings.split('&').any(|setting| elsewhere(setting.split('=').next().unwrap_or_default())) {
@@ -301,6 +315,7 @@ impl Format {
             Self::Parquet { .. } => "parquet",
             Self::Arrow => "arrow",
             Self::Delta => "delta",
+            Self::Database { system, .. } => system.name(),
             Self::Postgres { .. } => POSTGRES,
         }
     }
@@ -308,7 +323,7 @@ impl Format {
     /// Whether a sink can keep the rows of earlier runs.
     #[must_use]
     pub fn is_table(&self) -> bool {
-        matches!(self, Self::Delta | Self::Postgres { .. })
+        *self == Self::Delta || self.is_database()
     }
 
     /// The settings that must be equal so that a source can read the output of a sink.
@@ -320,6 +335,7 @@ impl Format {
             Self::Parquet { .. } => RecordFormat::Parquet,
             Self::Arrow => RecordFormat::Arrow,
             Self::Delta => RecordFormat::Delta,
+            Self::Database { .. } => RecordFormat::Database,
             Self::Postgres { .. } => RecordFormat::Postgres,
         }
     }
@@ -334,6 +350,7 @@ pub enum RecordFormat {
     Parquet,
     Arrow,
     Delta,
+    Database,
     Postgres,
 }
 
@@ -346,7 +363,7 @@ impl RecordFormat {
             Self::Json => &["json", "jsonl", "ndjson"],
             Self::Parquet | Self::Delta => &["parquet"],
             Self::Arrow => &["arrow", "arrows", "ipc", "feather"],
-            Self::Postgres => &[],
+            Self::Database | Self::Postgres => &[],
         }
     }
 
@@ -377,6 +394,7 @@ impl std::fmt::Display for RecordFormat {
             Self::Parquet => f.write_str("Parquet"),
             Self::Arrow => f.write_str("Arrow"),
             Self::Delta => f.write_str("a Delta table"),
+            Self::Database => f.write_str("a table of a database"),
             Self::Postgres => f.write_str("a PostgreSQL table"),
         }
     }
@@ -391,7 +409,7 @@ mod tests {
         for url in ["postgres://db/crm", "postgresql://ann@DB:5432/crm?sslmode=require"] {
             assert_eq!(database(url).as_deref(), Some("postgres://db/crm"), "{url}");
         }
-        for url in ["db/crm", "postgres://db", "postgres://db/", "postgres:///crm", "mysql://db/crm"] {
+        for url in ["db/crm", "postgres://db", "postgres://db/", "postgres:///crm", "oracle://db/crm", "mysql://db/crm?socket=/tmp/other"] {
             assert_eq!(database(url), None, "{url}");
         }
         // The settings could lead elsewhere, although the address stays the same.

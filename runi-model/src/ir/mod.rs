@@ -3,6 +3,7 @@
 //! All references are resolved: names are node ids, reusable steps are expanded, contracts and masks are attached. The engine reads no
 //! files except the data.
 
+mod database;
 mod during;
 mod golden;
 mod location;
@@ -12,6 +13,7 @@ mod sink;
 mod table_name;
 mod write_mode;
 
+pub use database::System;
 pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
 pub use location::{
     CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password,

@@ -14,7 +14,7 @@ impl Location {
             Format::Json { compression } => ("jsonl", compression),
             Format::Parquet { .. } => ("parquet", Compression::None),
             Format::Arrow => ("arrow", Compression::None),
-            Format::Delta | Format::Postgres { .. } => return None,
+            Format::Delta | Format::Database { .. } | Format::Postgres { .. } => return None,
         };
         let compressed = match compression.resolve(&self.path) {
             Compression::Gzip => ".gz",

@@ -8,6 +8,7 @@ const ESCAPES: [(&str, &str); 6] = [("%", "%25"), (".", "%2E"), ("/", "%2F"), ("
 /// A table and its schema. It is written as `sales.orders`, or as `sales."v1.orders"` if a part has one of the characters `."/*?`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableName {
+    /// Empty if the database has no schemas, and for the default one of DuckDB.
     pub schema: String,
     pub name: String,
 }
@@ -16,9 +17,14 @@ impl TableName {
     /// Without a schema, the table is in `public`. `None` if the name is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
+        Self::parse_in(text, "public")
+    }
+
+    /// Without a schema, the table is in `default`.
+    pub(super) fn parse_in(text: &str, default: &str) -> Option<Self> {
         let (first, rest) = part(text)?;
         if rest.is_empty() {
-            return Some(Self { schema: "public".to_owned(), name: first });
+            return Some(Self { schema: default.to_owned(), name: first });
         }
         let (name, rest) = part(rest.strip_prefix('.')?)?;
         rest.is_empty().then_some(Self { schema: first, name })
@@ -27,7 +33,8 @@ impl TableName {
     /// The table of an address such as `postgres://host/database/schema.table`.
     #[must_use]
     pub fn of_address(address: &str) -> Option<Self> {
-        let (schema, name) = address.rsplit_once('/')?.1.split_once('.')?;
+        let (_, table) = address.rsplit_once('/')?;
+        let (schema, name) = table.split_once('.').unwrap_or(("", table));
         let plain = |part: &str| ESCAPES.iter().rev().fold(part.to_owned(), |part, (plain, escaped)| part.replace(escaped, plain));
         Some(Self { schema: plain(schema), name: plain(name) })
     }
@@ -35,7 +42,11 @@ impl TableName {
     /// The last part of its address.
     pub(super) fn in_address(&self) -> String {
         let escaped = |part: &str| ESCAPES.iter().fold(part.to_owned(), |part, (plain, escaped)| part.replace(plain, escaped));
-        format!("{}.{}", escaped(&self.schema), escaped(&self.name))
+        self.joined(escaped)
+    }
+
+    fn joined(&self, part: impl Fn(&str) -> String) -> String {
+        if self.schema.is_empty() { part(&self.name) } else { format!("{}.{}", part(&self.schema), part(&self.name)) }
     }
 }
 
@@ -62,6 +73,6 @@ fn part(text: &str) -> Option<(String, &str)> {
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let written = |part: &str| if needs_quotes(part) { crate::sql::quote_name(part) } else { part.to_owned() };
-        write!(f, "{}.{}", written(&self.schema), written(&self.name))
+        f.write_str(&self.joined(written))
     }
 }

@@ -4,6 +4,7 @@ mod earlier;
 
 use super::parse_format;
 use crate::cli::{DataFormat, Global};
+use crate::database_tables;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::diagnostic;
@@ -140,8 +141,13 @@ fn open_workspace(args: &ContractGenArgs, global: &Global) -> Result<Option<Work
 /// Imports the tables of a database.
 fn import_tables(connection: &str, args: &ContractGenArgs, options: Options, global: &Global) -> Result<Source, CommandError> {
     let workspace = workspace::open(global)?;
-    let databases = workspace::databases(&workspace, &workspace::root(global)?);
+    let root = workspace::root(global)?;
     let names: Vec<String> = args.sources.iter().map(|name| name.to_string_lossy().into_owned()).collect();
+    let url = workspace.environment().connections.get(connection).map_or("", |found| &found.url);
+    if let Some(found) = database_tables::of_server(&workspace::other_databases(&workspace, &root), connection, url, &names, &options) {
+        return Ok((connection.to_owned(), found?.0));
+    }
+    let databases = workspace::databases(&workspace, &root);
     let tables = databases.tables(connection, &names)?;
     let (imported, _) = crate::tables::contracts(&databases, connection, &tables, options)?;
     Ok((connection.to_owned(), imported))
@@ -185,6 +191,9 @@ fn import_source(
 ) -> Result<Option<Imported>, CommandError> {
     let is_stdin = source == Path::new("-");
     let path = global.directory().join(source);
+    if let Some(system) = database_tables::system_of(&path) {
+        return Ok(Some(database_tables::of_file(system, &path, name, options)?.0));
+    }
     let format = args.from.or_else(|| if is_stdin { None } else { Format::from_path(name) });
     let bytes = if is_stdin {
         read_stdin(args)?

@@ -1,35 +1,77 @@
-//! `runi init --from postgres://…`: a workspace for a database, with a contract and a scenario for each table.
+//! `runi init --from postgres://…` or `--from shop.db`: a workspace for a database, with a contract and a scenario for each table.
 
-use super::{created, refuse_existing, write_new};
+use super::{created, refuse_existing, workspace_name, write_new};
+use crate::database_tables::{self, Contracts};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_engine::connector::{Login, Postgres};
+use runi_engine::connector::{Databases, Login, Postgres};
 use runi_engine::run::SecretOrigins;
 use runi_interop::import::Options;
 use runi_interop::snake_case;
 use runi_lang::syntax::write;
-use runi_model::ir::has_password;
+use runi_model::ir::{POSTGRES, System, has_password};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 pub(super) fn exec(target: &Path, shown: &Path, url: &str, shell: &Shell) -> Result<Exit, CommandError> {
     if has_password(url) {
+        let variable = if url.starts_with(POSTGRES) { "PGPASSWORD" } else { "MYSQL_PWD" };
         return Err(CommandError::usage("the address must not contain the password, because `Runi.toml` is in git")
-            .hint("leave it out, and set the variable `PGPASSWORD`"));
+            .hint(format!("leave it out, and set the variable `{variable}`")));
     }
     let name = url.split('?').next().and_then(|url| url.rsplit('/').next()).map(snake_case).unwrap_or_default();
     let logins = BTreeMap::from([(name.clone(), Login { url: url.to_owned(), password: None })]);
-    let database = Postgres::new(logins, SecretOrigins::new(), target.to_owned());
-    let tables = database.tables(&name, &[])?;
-    if tables.is_empty() {
-        return Err(CommandError::usage(format!("the database `{name}` has no tables that you may read")));
-    }
-    let (imported, contracts) = crate::tables::contracts(&database, &name, &tables, Options::default())?;
+    let settings = format!("[env.dev.connections.{name}]\nurl = {url:?}\n");
+    let others = Databases::new(logins.clone(), SecretOrigins::new(), target.to_owned());
+    let (ty, contracts) = match database_tables::of_server(&others, &name, url, &[], &Options::default()) {
+        Some(contracts) => (System::MySql.name(), contracts?),
+        None => {
+            let database = Postgres::new(logins, SecretOrigins::new(), target.to_owned());
+            let tables = database.tables(&name, &[])?;
+            if tables.is_empty() {
+                return Err(CommandError::usage(format!("the database `{name}` has no tables that you may read")));
+            }
+            (POSTGRES, crate::tables::contracts(&database, &name, &tables, Options::default())?)
+        }
+    };
+    write_workspace(target, shown, &Origin { arguments: format!("type={ty}, connection={name}"), name, settings }, contracts, shell)
+}
+
+/// For the file of an SQLite or DuckDB database.
+pub(super) fn of_file(target: &Path, shown: &Path, system: System, file: &Path, shell: &Shell) -> Result<Exit, CommandError> {
+    let contracts = database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
+    let file = file.canonicalize().map_err(CommandError::io("use", file))?;
+    let inside = target.canonicalize().ok().and_then(|target| file.strip_prefix(target).ok());
+    let path = inside.unwrap_or(&file).to_string_lossy().replace('\\', "/");
+    // Only an environment may name a file outside of the workspace.
+    let (arguments, settings) =
+        (format!("type={}, path=\"${{database}}\"", system.name()), format!("[env.dev.vars]\ndatabase = {path:?}\n"));
+    write_workspace(target, shown, &Origin { name: workspace_name(target), arguments, settings }, contracts, shell)
+}
+
+/// How a workspace finds its database.
+struct Origin {
+    /// The name of the workspace.
+    name: String,
+    /// Those of each source, apart from the table and the contract.
+    arguments: String,
+    /// For `Runi.toml`.
+    settings: String,
+}
+
+fn write_workspace(
+    target: &Path,
+    shown: &Path,
+    origin: &Origin,
+    (imported, contracts): Contracts,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let Origin { name, arguments, settings } = origin;
     for loss in &imported.losses {
         shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
     }
-    let manifest = format!("[workspace]\nname = {name:?}\n\n[env.dev.connections.{name}]\nurl = {url:?}\n");
+    let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned()), ("Runi.toml".to_owned(), manifest)];
     for mut contract in imported.contracts {
         let Some(table) = contracts.iter().find(|(_, name)| **name == contract.name).map(|(table, _)| table.to_string()) else { continue };
@@ -39,7 +81,7 @@ pub(super) fn exec(target: &Path, shown: &Path, url: &str, shell: &Shell) -> Res
         let text = write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;
         let feature = format!(
             "Feature: {contract_name}\n\nScenario: Load {view}\n  \
-             @source(type=postgres, connection={name}, table={table:?}, contract={contract_name}) as {view}\n  \
+             @source({arguments}, table={table:?}, contract={contract_name}) as {view}\n  \
              @sink(type=parquet, path=\"out/{view}.parquet\", contract={contract_name})\n"
         );
         written.push((format!("contracts/{view}.contract"), text));
@@ -49,7 +91,7 @@ pub(super) fn exec(target: &Path, shown: &Path, url: &str, shell: &Shell) -> Res
     for (path, text) in &written {
         write_new(&target.join(path), text)?;
     }
-    shell.status(Tone::Note, "Read", &plural(tables.len() as u64, "table"));
+    shell.status(Tone::Note, "Read", &plural(contracts.len() as u64, "table"));
     created(shown, written.len(), &["check", "run"], shell);
     Ok(Exit::Ok)
 }

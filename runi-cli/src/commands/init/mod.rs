@@ -82,6 +82,11 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
         {
             return database::exec(&target, &args.path, url, shell);
         }
+        if let [file] = args.from.as_slice()
+            && let Some(system) = crate::database_tables::system_of(&global.directory().join(file))
+        {
+            return database::of_file(&target, &args.path, system, &global.directory().join(file), shell);
+        }
         return data::exec(&target, &args.path, &args.from, global, shell);
     }
     let Some(template) = TEMPLATES.iter().find(|template| template.name == args.template) else {

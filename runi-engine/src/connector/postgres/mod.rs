@@ -14,7 +14,6 @@ mod read;
 mod session;
 mod state;
 mod stream;
-mod tls;
 mod transaction;
 mod write;
 

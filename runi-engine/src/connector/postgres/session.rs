@@ -2,9 +2,9 @@
 
 use super::Login;
 use super::stream::Connect;
-use super::tls;
 use crate::connector::LATER;
 use crate::connector::background::{runtime, wait};
+use crate::connector::tls;
 use crate::error::EngineError;
 use bytes::Bytes;
 use futures::SinkExt;
@@ -64,7 +64,7 @@ impl Session {
         let failed = |error: io::Error| EngineError::io(action, address)(error);
         let invalid = |error: String| failed(io::Error::new(ErrorKind::InvalidInput, error));
         let mut url = Url::parse(&login.url).map_err(|error| invalid(error.to_string()))?;
-        let encryption = tls::settings(&mut url).map_err(failed)?;
+        let encryption = tls::for_postgres(&mut url).map_err(failed)?;
         let mut config = Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
         // Without encryption, the library accepts a stream of ours only as one that is encrypted from its start, and only for a network.
         let hosts = config.get_hosts();

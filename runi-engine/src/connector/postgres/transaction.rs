@@ -6,13 +6,14 @@
 use super::Databases;
 use super::load::Load;
 use super::session::{Session, StagedRows, refusal};
+use crate::connector::staged;
 use crate::error::EngineError;
 use crate::sink::{Batch, Ending};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, ErrorKind, Seek};
+use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
@@ -135,14 +136,8 @@ fn open_rows(root: &Path, load: &Load) -> io::Result<File> {
     File::open(runi_state::path_without_links(root, &load.file)?)
 }
 
-/// `None` if the file is gone or was changed. The journal is sealed, but the file is not.
+/// `None` if the file is gone or was changed.
 fn rows_of_earlier_run(root: &Path, load: &Load) -> io::Result<Option<StagedRows>> {
-    let mut file = match open_rows(root, load) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
-    let digest = crate::digest(blake3::Hasher::new().update_reader(&file)?.finalize());
-    file.rewind()?;
     // After its decision, a publish only goes forward, so no signal stops it.
-    Ok((digest == load.digest).then(|| StagedRows { file, interrupt: Arc::default() }))
+    Ok(staged::unchanged(root, &load.file, &load.digest)?.map(|file| StagedRows { file, interrupt: Arc::default() }))
 }

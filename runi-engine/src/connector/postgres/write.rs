@@ -7,16 +7,11 @@ use super::load::Load;
 use super::session::refusal;
 use super::transaction::Transaction;
 use super::{Databases, Table, state};
-use crate::connector::{Sink, display_path};
+use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::rows::DELETED;
 use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
 use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType, Field, Schema};
 use runi_model::sql::quote_name;
-use std::fs::{File, OpenOptions};
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -52,25 +47,10 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     let columns = spec.schema.fields().iter().map(|field| StagedColumn::new(field)).collect::<Result<Vec<_>, _>>().map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
 
-    let root = databases.root.canonicalize().map_err(EngineError::io("read", &databases.root))?;
-    let directory = TempDirectory::create(&root)?;
-    let path = directory.path().join("rows");
-    let file = create_private(&path).map_err(EngineError::io("create", &path))?;
-    let deleted = spec.mode.delete().map(|_| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
-    let schema = Arc::new(Schema::new(spec.schema.fields().iter().cloned().chain(deleted).collect::<Vec<_>>()));
-    // An error of the writer is one of the disk, so it names the file.
-    let writer = FormatWriter::new(&SinkSpec { schema, ..spec.clone() }, &path, file)?;
-    let load = Load::new(spec, connection, table, columns, display_path(&root, &path));
+    let (writer, directory, file) = staged::create(spec, &databases.root)?;
+    let load = Load::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
     Ok(Box::new(TableSink { writer, stage: Stage { databases, load, interrupt, transaction: None, directory, claim } }))
-}
-
-/// Creates a file that only this user can read, because others may have no right to read the table.
-fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.create_new(true).write(true).open(path)
 }
 
 impl Sink for TableSink {

@@ -54,7 +54,7 @@ pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMet
             Some(files) => files,
             None => return Ok(None),
         },
-        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Postgres { .. } => return Ok(None),
+        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Database { .. } | Format::Postgres { .. } => return Ok(None),
     };
     if spec.location.format != Format::Delta && files.iter().any(|file| hive::values(&file.name).next().is_some()) {
         return Ok(None);

@@ -9,7 +9,9 @@ use runi_model::diagnostics::names::{connector_argument, connector_not_available
 use runi_model::diagnostics::workspace::literal_secret;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
-use runi_model::ir::{CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, is_bucket, scheme};
+use runi_model::ir::{
+    CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, System, is_bucket, scheme,
+};
 use std::collections::BTreeMap;
 
 /// The arguments of one source or sink, by name.
@@ -25,13 +27,13 @@ pub(super) struct Arguments<'r, 'a> {
 }
 
 impl Arguments<'_, '_> {
-    fn report(&mut self, place: Place, message: String, help: &str) {
+    pub(super) fn report(&mut self, place: Place, message: String, help: &str) {
         self.ctx.emit(connector_argument(place, message, help));
         self.is_valid = false;
     }
 
     /// Reports that `expected` is missing, at a misspelled argument or at the tag.
-    fn report_missing(&mut self, expected: &str, help: &str) {
+    pub(super) fn report_missing(&mut self, expected: &str, help: &str) {
         let is_known = |key: &str| {
             ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors"].contains(&key)
                 || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.iter().any(|(name, _)| *name == key))
@@ -76,6 +78,7 @@ impl Arguments<'_, '_> {
             "arrow" => Some(Location::new(self.path()?, Format::Arrow)),
             "delta" => Some(Location::new(self.table_or_path()?, Format::Delta)),
             POSTGRES => self.database_table(),
+            "mysql" | "sqlite" | "duckdb" => self.table_of(System::parse(&ty.text)?),
             other => {
                 if ConnectorType::find(other).is_some() {
                     self.report_unavailable(ty.place, other);
@@ -97,7 +100,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports a path that cannot be used, and normalizes any other.
-    fn check_path(&mut self, value: Argument) -> Option<String> {
+    pub(super) fn check_path(&mut self, value: Argument) -> Option<String> {
         if value.text.trim().is_empty() || value.text.contains('\0') {
             self.report(value.place, "the path is empty".to_owned(), "name the file, relative to the root of the workspace");
             return None;
@@ -191,7 +194,7 @@ impl Arguments<'_, '_> {
     }
 
     /// `table="sales.orders"` of the database of `connection=`.
-    fn database_table(&mut self) -> Option<Location> {
+    pub(super) fn database_table(&mut self) -> Option<Location> {
         let environment = self.ctx.lookup.environment();
         let Some(connection) = self.values.get("connection").cloned() else {
             self.report_missing("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines");
@@ -206,14 +209,17 @@ impl Arguments<'_, '_> {
             let help = match nearest(&connection.text, &known) {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!(
-                    "add `url = \"postgres://user@host/database\"` under `[env.{}.connections.{}]` in `Runi.toml`",
-                    environment.name, connection.text
+                    "add `url = \"{}://user@host/database\"` under `[env.{}.connections.{}]` in `Runi.toml`",
+                    self.values.get("type").map_or(POSTGRES, |ty| &ty.text),
+                    environment.name,
+                    connection.text
                 ),
             };
             let message = format!("the environment `{}` has no connection `{}`", environment.name, connection.text);
             self.report(connection.place, message, &help);
             return None;
         };
+        self.check_system(&connection, &found.url)?;
         let location = Location::in_database(&found.url, &connection.text, &table.text);
         if location.is_none() {
             self.report(
@@ -283,7 +289,7 @@ impl Arguments<'_, '_> {
         }
         let since = since?;
         if !is_column {
-            if location.is_some_and(|location| matches!(location.format, Format::Postgres { .. })) {
+            if location.is_some_and(|location| location.format.is_database()) {
                 self.report(since.place, "`since=last` reads new files, but a database has none".to_owned(), COLUMN);
             }
             return Some(Since::Last);
@@ -332,6 +338,7 @@ impl Arguments<'_, '_> {
         };
         if let Some(location) = location {
             self.check_partition(&location.format);
+            self.check_database_mode(&location.format, mode);
         }
         let own = [
             ("delete", &[Mode::Merge, Mode::History][..], "`mode=merge` or `mode=history`"),
@@ -351,7 +358,9 @@ impl Arguments<'_, '_> {
         let Some(place) = self.values.get("partition").map(|value| value.place.clone()) else { return };
         let (message, help) = match format {
             Format::Delta => return,
-            Format::Postgres { .. } => ("`partition=` needs files or a Delta table", "write `type=delta`, or remove `partition=`"),
+            Format::Postgres { .. } | Format::Database { .. } => {
+                ("`partition=` needs files or a Delta table", "write `type=delta`, or remove `partition=`")
+            }
             Format::Csv(Csv { header: false, .. }) => {
                 ("`partition=` needs a header, which tells readers the columns that the files have", "remove `header=false`")
             }

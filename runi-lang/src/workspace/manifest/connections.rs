@@ -17,7 +17,7 @@ pub struct Connection {
     pub password: Option<String>,
 }
 
-const WANTED: &str = "an address such as `postgres://user@host:5432/database?sslmode=require`, with one server and one database";
+const WANTED: &str = "an address such as `postgres://user@host:5432/database?sslmode=require` or `mysql://user@host/database`, with one server and one database";
 
 /// Adds the connections of a table to those that are known.
 pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTreeMap<String, Connection>) {

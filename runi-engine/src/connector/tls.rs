@@ -9,8 +9,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use url::Url;
 
 /// Takes `sslmode` and `sslrootcert` out of an address, because the library only knows some of their values.
-/// `None` if the connection is not encrypted.
-pub(super) fn settings(url: &mut Url) -> io::Result<Option<MakeRustlsConnect>> {
+/// Returns the certificates of the authorities to trust, or `None` if the connection is not encrypted.
+pub(super) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer<'static>>>> {
     let (mut mode, mut roots, mut others) = (None, None, Vec::new());
     for (name, value) in url.query_pairs() {
         match &*name {
@@ -38,6 +38,12 @@ pub(super) fn settings(url: &mut Url) -> io::Result<Option<MakeRustlsConnect>> {
             .map_err(|error| invalid(format!("`sslrootcert={path}` cannot be read: {error}")))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
+    Ok(Some(certificates))
+}
+
+/// As [`authorities`].
+pub(super) fn for_postgres(url: &mut Url) -> io::Result<Option<MakeRustlsConnect>> {
+    let Some(certificates) = authorities(url)? else { return Ok(None) };
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(certificates);
     let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))

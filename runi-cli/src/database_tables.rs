@@ -1,0 +1,79 @@
+//! Makes contracts from the tables of MySQL, SQLite and DuckDB.
+
+use crate::error::CommandError;
+use runi_engine::connector::Databases;
+use runi_engine::run::SecretOrigins;
+use runi_interop::import::{Format as ImportFormat, Input, Options, import};
+use runi_interop::{Imported, table_contracts};
+use runi_model::diagnostics::quoted_list;
+use runi_model::ir::{Format, Location, System, TableName};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+/// The contracts of some tables, and the name of the contract of each table in the database.
+pub(crate) type Contracts = (Imported, BTreeMap<TableName, String>);
+
+/// Stands for any table where only the database counts.
+const ANY: &str = "any";
+
+/// The system of a database file. `None` for all other paths.
+pub(crate) fn system_of(path: &Path) -> Option<System> {
+    let mut start = [0; 16];
+    // A pipe would lose these bytes.
+    path.is_file().then(|| File::open(path)?.read_exact(&mut start))?.ok()?;
+    System::of_file(&start)
+}
+
+/// The table of a path such as `/data/shop.db/orders`. `None` unless it starts with a database file.
+pub(crate) fn table_in_file(path: &str) -> Option<Location> {
+    let (file, table) = path.rsplit_once('/')?;
+    Location::in_file(system_of(file.as_ref())?, file, table)
+}
+
+/// Reads the tables with these names, or all of them. `None` if `url` is not the address of a MySQL database.
+pub(crate) fn of_server(
+    databases: &Databases,
+    connection: &str,
+    url: &str,
+    names: &[String],
+    options: &Options,
+) -> Option<Result<Contracts, CommandError>> {
+    let any = Location::in_database(url, connection, ANY).filter(|any| matches!(any.format, Format::Database { .. }))?;
+    Some(contracts(databases, &any, connection, names, options))
+}
+
+/// Reads all tables of a file, which need not be in a workspace.
+pub(crate) fn of_file(system: System, path: &Path, shown: &str, options: &Options) -> Result<Contracts, CommandError> {
+    let path = std::path::absolute(path).map_err(CommandError::io("use", path))?.to_string_lossy().replace('\\', "/");
+    let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
+    let databases = Databases::new(BTreeMap::new(), SecretOrigins::new(), scratch.path().to_owned());
+    let any = Location::new(format!("{path}/{ANY}"), Format::Database { system, connection: None });
+    contracts(&databases, &any, shown, &[], options)
+}
+
+fn contracts(databases: &Databases, any: &Location, shown: &str, names: &[String], options: &Options) -> Result<Contracts, CommandError> {
+    let definitions = databases.definitions(any)?;
+    let known: Vec<String> = definitions.keys().map(ToString::to_string).collect();
+    if known.is_empty() {
+        return Err(CommandError::usage(format!("the database `{shown}` has no tables that you may read")));
+    }
+    if let Some(missing) = names.iter().find(|name| !known.contains(name)) {
+        return Err(
+            CommandError::usage(format!("the database `{shown}` has no table `{missing}`")).hint(format!("it has {}", quoted_list(&known)))
+        );
+    }
+    // The importer puts a table without a schema into `public`.
+    let in_schema = |table: &TableName| TableName {
+        schema: if table.schema.is_empty() { "public" } else { &table.schema }.to_owned(),
+        ..table.clone()
+    };
+    // All tables count, so that a contract has the same name whichever of them are chosen.
+    let tables = table_contracts(&definitions.keys().map(in_schema).collect::<Vec<_>>());
+    let contracts = definitions.keys().filter_map(|table| Some((table.clone(), tables.get(&in_schema(table))?.clone()))).collect();
+    let text: String =
+        definitions.into_iter().filter(|(table, _)| names.is_empty() || names.contains(&table.to_string())).map(|(_, sql)| sql).collect();
+    let options = Options { dialect: Some(any.format.name().to_owned()), tables, ..options.clone() };
+    Ok((import(ImportFormat::Sql, &Input { name: shown, bytes: text.as_bytes(), path: None, options: &options })?, contracts))
+}

@@ -1,0 +1,104 @@
+//! Tables of MySQL, SQLite and DuckDB, as far as they need no other program. `.ci/sql-databases` has the tests with their clients.
+
+use crate::support::Space;
+
+const ROWS: &str = "id,name\n1,Ann\n2,Bob\n";
+const FILE: &str = r#"type=csv, path="out/rows.csv""#;
+const TABLE: &str = r#"type=sqlite, path="out/shop.db", table=people"#;
+
+const READ: &str = r#"Feature: Reads
+
+Scenario: Read rows
+  @source(type=sqlite, path="out/shop.db", table=people, contract=Row) as rows
+  @sink(type=sqlite, path="out/shop.db", table=copied, contract=Row)
+
+Scenario: Show rows
+  @source(type=sqlite, path="out/shop.db", table=copied, contract=Row) as rows
+  @sink(type=csv, path="out/shown.csv", contract=Row)
+"#;
+
+#[test]
+fn scenarios_pass_rows_through_the_tables_of_one_file() {
+    let space = Space::rows_with(ROWS, &[(FILE, &format!("{TABLE}, mode=append"))]);
+    space.write("features/a_read.dsl", READ);
+    space.runi(&["run"]).exits(0);
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/shown.csv"), ROWS);
+    space.write("data/rows.csv", "id,name\n3,Cy\n");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/shown.csv"), format!("{ROWS}3,Cy\n"));
+    space
+        .runi(&["contract", "validate", "Row", "--data", "out/shop.db/others"])
+        .exits(4)
+        .stderr_has(&["E0802", "shop.db/others` does not exist"]);
+}
+
+#[test]
+fn check_refuses_what_a_database_cannot_hold() {
+    let cases = [
+        (r#"type=sqlite, path="a.db", table=t, mode=history"#, "`mode=history` is not available for SQLite"),
+        (r#"type=sqlite, path="a.db", table=t, partition=id"#, "`partition=` needs files or a Delta table"),
+        (r#"type=sqlite, path="a.db""#, "`table=` is missing"),
+        (r#"type=sqlite, path="a.db", table="sales.t""#, "write the name without a schema"),
+        (r#"type=duckdb, path="a.db", table=RUNI_loads"#, "is not a valid table name"),
+        (r#"type=duckdb, path="s3://lake/a.db", table=t"#, "must be on the local disk"),
+        (r#"type=duckdb, path="../a.db", table=t"#, "outside"),
+        (r#"type=duckdb, path="a-*.db", table=t"#, "must name one file or table"),
+        ("type=mysql, connection=crm, table=t", "write `type=postgres`"),
+        ("type=postgres, connection=shop, table=t", "write `type=mysql`"),
+        ("type=mysql, connection=other, table=t", "mysql://user@host/database"),
+    ];
+    let space = Space::rows(ROWS);
+    let connections = "[env.dev.connections.crm]\nurl = \"postgres://db/crm\"\n[env.dev.connections.shop]\nurl = \"mysql://db/shop\"\n";
+    space.write("Runi.toml", format!("{}\n{connections}", space.text("Runi.toml")));
+    let scenario = |(at, (sink, _)): (usize, &(&str, &str))| {
+        format!("\nScenario: Case {at}\n  @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  @sink({sink}, contract=Row)\n")
+    };
+    let wide = "\nScenario: Wide\n  @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  @step(name=Wide)\n    \
+                @do  id = cast(id as uint64)\n  @sink(type=sqlite, path=\"a.db\", table=wide)\n";
+    space.write("features/cases.dsl", format!("Feature: Cases\n{}{wide}", cases.iter().enumerate().map(scenario).collect::<String>()));
+    space.runi(&["check"]).exits(1).stderr_has(&cases.map(|(_, message)| message)).stderr_has(&["SQLite has no type for it"]);
+}
+
+#[test]
+fn floats_that_sqlite_would_store_as_null_are_quarantined() {
+    let space = Space::rows_with("id,name\n1,NaN\n2,0.5\n", &[(FILE, TABLE)]);
+    space.write("contracts/row.contract", crate::support::ROW.replace("name  string", "name  float64"));
+    space.write("features/read.dsl", READ);
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/shown.csv"), "id,name\n2,0.5\n");
+    assert!(space.text("out/bad.jsonl").contains("which SQLite does not support"));
+}
+
+#[cfg(unix)]
+#[test]
+fn links_do_not_lead_a_database_to_other_files() {
+    let other = Space::rows_with(ROWS, &[(FILE, TABLE)]);
+    other.runi(&["run"]).exits(0);
+    let before = other.bytes("out/shop.db");
+    for link in ["out/shop.db", "out/shop.db-journal", "out/shop.db-wal"] {
+        let space = Space::rows_with("id,name\n3,Cy\n", &[(FILE, TABLE)]);
+        space.write("features/read.dsl", READ);
+        space.write(if link == "out/shop.db" { "out/any" } else { "out/shop.db" }, &before);
+        std::os::unix::fs::symlink(other.path("out/shop.db"), space.path(link)).unwrap();
+        for scenario in ["copy-rows", "read-rows"] {
+            let result = space.runi(&["run", scenario]);
+            assert!(
+                result.code != Some(0) && ["link", "outside"].iter().any(|why| result.stderr.contains(why)),
+                "{link}: {}",
+                result.stderr
+            );
+        }
+        assert_eq!(other.bytes("out/shop.db"), before);
+    }
+}
+
+#[test]
+fn an_error_says_how_to_install_duckdb() {
+    let space = Space::rows_with(ROWS, &[(FILE, r#"type=duckdb, path="out/shop.duckdb", table=people"#)]);
+    // A program of the workspace does not count.
+    space.write("duckdb", "");
+    let output = space.command(&["run"]).env("PATH", ".").output().unwrap();
+    crate::support::CommandResult::new(output, &["run"]).exits(4).stderr_has(&["E2001", "pip install duckdb-cli"]);
+    assert!(!space.exists("out/bad.jsonl"));
+}

@@ -1,0 +1,240 @@
+//! Databases of MySQL and MariaDB.
+
+mod connection;
+
+use super::session::{Access, Column, EachRow, ROWS, Relation, Session, StagedRows, Values, list, literal, number, texts};
+use super::values::{self, Value};
+use connection::Connection;
+use runi_model::ir::TableName;
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use std::io;
+use zeroize::Zeroizing;
+
+/// The limits for one `insert`. Each number of rows is another prepared statement.
+const INSERT_VALUES: usize = 16_384;
+const INSERT_BYTES: usize = 1 << 20;
+
+/// The type of instants. `timestamp` would end in 2038, so a comment tells that the times are in UTC.
+const INSTANT: &str = "datetime(6) comment 'UTC'";
+
+#[derive(Debug)]
+pub(super) struct MySql(Connection);
+
+impl MySql {
+    pub(super) fn open(url: &str, password: Option<Zeroizing<Vec<u8>>>, access: Access) -> io::Result<Self> {
+        let mut connection = Connection::open(url, password)?;
+        connection.execute(match access {
+            Access::Read => "set transaction isolation level repeatable read; start transaction read only, with consistent snapshot",
+            // After it has got the lock of a table, a load has to see all earlier ones.
+            Access::Write => "set session transaction isolation level read committed; start transaction",
+        })?;
+        Ok(Self(connection))
+    }
+
+    /// Makes texts equal only if their bytes are.
+    fn exact(&self) -> &'static str {
+        if self.0.is_mariadb { "utf8mb4_nopad_bin" } else { "utf8mb4_0900_bin" }
+    }
+}
+
+fn column([name, kind, whole, nullable, default, extra, collation, comment]: [String; 8]) -> Column {
+    let is_instant = kind == "timestamp" || kind == "datetime" && comment == "UTC";
+    let values = match kind.as_str() {
+        _ if is_instant => Values::Instants,
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Values::Integers,
+        "date" => Values::Dates,
+        "datetime" => Values::LocalTimes,
+        _ => Values::Other,
+    };
+    let (ty, declared) = match values {
+        _ if whole == "tinyint(1)" => (whole, "boolean".to_owned()),
+        // The number after the name of an integer only tells how to display it.
+        Values::Integers => {
+            let ty = format!("{kind}{}", if whole.contains("unsigned") { " unsigned" } else { "" });
+            (ty.clone(), ty)
+        }
+        Values::Instants => {
+            (if whole == "datetime(6)" { INSTANT.to_owned() } else { whole.clone() }, whole.replace("datetime", "timestamp"))
+        }
+        _ if kind == "longtext" => (format!("longtext collate {collation}"), whole),
+        _ if kind == "year" => (whole, "smallint".to_owned()),
+        _ if kind == "bit" && whole != "bit(1)" => (whole, "bigint unsigned".to_owned()),
+        _ if kind == "set" => (whole, "text".to_owned()),
+        _ => (whole.clone(), whole),
+    };
+    let extra = extra.to_ascii_lowercase();
+    Column {
+        name,
+        ty,
+        declared,
+        values,
+        collation: collation.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '_').collect(),
+        is_required: nullable == "NO",
+        has_default: default == "1" || extra.contains("auto_increment"),
+        is_generated: extra.contains("virtual generated") || extra.contains("stored generated"),
+    }
+}
+
+impl Session for MySql {
+    fn execute(&mut self, sql: &str) -> io::Result<()> {
+        self.0.execute(sql)
+    }
+
+    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+        self.0.query(sql, each)
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        self.0.commit()
+    }
+
+    /// On this connection, `create table` and `alter table` would commit the rows of other tables.
+    fn define(&mut self, sql: &str) -> io::Result<()> {
+        self.0.another()?.execute(sql)
+    }
+
+    fn lock(&mut self, name: &str, seconds: u32) -> io::Result<bool> {
+        Ok(number(self, &format!("select get_lock({}, {seconds})", literal(name)))? == Some(1))
+    }
+
+    fn stage(&mut self, rows: &StagedRows<'_>) -> io::Result<()> {
+        let mut insert = |values: Vec<mysql_async::Value>, width: usize| {
+            let row = format!("({})", vec!["?"; width].join(","));
+            self.0.insert(&format!("insert into {ROWS} values {}", vec![row.as_str(); values.len() / width.max(1)].join(",")), values)
+        };
+        let (mut waiting, mut bytes, mut width) = (Vec::new(), 0, 0);
+        values::each_row(rows, "", |row| {
+            width = row.len();
+            for value in row {
+                let value = match *value {
+                    Value::Null => mysql_async::Value::NULL,
+                    Value::Integer(value) => value.into(),
+                    Value::Float(value) => value.into(),
+                    Value::Text(text) => text.into(),
+                    Value::Bytes(bytes) => bytes.into(),
+                };
+                bytes += value.bin_len() as usize;
+                waiting.push(value);
+            }
+            if waiting.len() < INSERT_VALUES && bytes < INSERT_BYTES {
+                return Ok(());
+            }
+            bytes = 0;
+            insert(std::mem::take(&mut waiting), width)
+        })?;
+        if waiting.is_empty() { Ok(()) } else { insert(waiting, width) }
+    }
+
+    fn tables(&mut self) -> io::Result<Vec<TableName>> {
+        let found = texts(self, "select table_name from information_schema.tables where table_schema = database()")?;
+        Ok(found.into_iter().map(|[name]| TableName { schema: String::new(), name }).collect())
+    }
+
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+        let about = format!("where table_schema = database() and table_name = {}", literal(&table.name));
+        let query =
+            format!("select transactions from information_schema.tables left join information_schema.engines using (engine) {about}");
+        let Some([transactions]) = texts(self, &query)?.pop() else { return Ok(None) };
+        let query = format!(
+            "select column_name, data_type, column_type, is_nullable, column_default is not null, extra, collation_name, column_comment \
+             from information_schema.columns {about} order by ordinal_position"
+        );
+        let columns = texts(self, &query)?.into_iter().map(column).collect();
+        let query = format!(
+            "select index_name, column_name from information_schema.statistics {about} and non_unique = 0 order by index_name, seq_in_index"
+        );
+        let indexes: Vec<[String; 2]> = texts(self, &query)?;
+        let primary_key = indexes.iter().filter(|[index, _]| index == "PRIMARY").map(|[_, name]| name.clone()).collect();
+        let why =
+            "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
+        let mut relation = Relation { columns, primary_key, unique: Vec::new(), is_read_only: (transactions != "YES").then_some(why) };
+        relation.add_unique(&indexes);
+        Ok(Some(relation))
+    }
+
+    fn name(&self, table: &TableName) -> String {
+        quote_name(&table.name)
+    }
+
+    fn column_type(&self, ty: &DataType) -> String {
+        match ty {
+            DataType::Boolean => "tinyint(1)",
+            DataType::Int8 => "tinyint",
+            DataType::Int16 => "smallint",
+            DataType::Int32 => "int",
+            DataType::Int64 => "bigint",
+            DataType::UInt8 => "tinyint unsigned",
+            DataType::UInt16 => "smallint unsigned",
+            DataType::UInt32 => "int unsigned",
+            DataType::UInt64 => "bigint unsigned",
+            DataType::Float32 => "float",
+            DataType::Float64 => "double",
+            DataType::Decimal { precision, scale } => return format!("decimal({precision},{scale})"),
+            DataType::Binary => "longblob",
+            DataType::Date => "date",
+            DataType::Time => "time(6)",
+            DataType::Timestamp { zone: None, .. } => "datetime(6)",
+            DataType::Timestamp { .. } => INSTANT,
+            _ => return format!("longtext collate {}", self.exact()),
+        }
+        .to_owned()
+    }
+
+    /// An index has at most 3072 bytes, and a character counts as four.
+    fn key_type(&self, ty: &DataType, parts: usize) -> Option<String> {
+        let length = (750 / parts.max(1)).min(255);
+        match ty {
+            DataType::String | DataType::Enum(_) => Some(format!("varchar({length}) collate {}", self.exact())),
+            DataType::Binary => Some(format!("varbinary({length})")),
+            _ => None,
+        }
+    }
+
+    /// `select *` and an `insert` without names leave it out.
+    fn load_type(&self) -> String {
+        "bigint invisible".to_owned()
+    }
+
+    fn create_table(&self, table: &str, parts: &str, index: Option<&str>) -> String {
+        let index = index.map(|columns| format!(", key ({columns})")).unwrap_or_default();
+        format!("create table if not exists {table} ({parts}{index}) engine = InnoDB")
+    }
+
+    /// Without this word, the statement would commit.
+    fn drop_temporary(&self, table: &str) -> String {
+        format!("drop temporary table {table}")
+    }
+
+    fn selected(&self, column: &Column) -> io::Result<String> {
+        let name = quote_name(&column.name);
+        // As texts, zero dates and times of more than a day are quarantined like other invalid cells.
+        Ok(match column.values {
+            Values::Instants => format!("concat({name}, 'Z')"),
+            _ if column.ty.starts_with("date") || column.ty.starts_with("time") => format!("cast({name} as char)"),
+            _ if column.ty.starts_with("bit") => format!("cast({name} as unsigned)"),
+            _ => name,
+        })
+    }
+
+    fn equal(&self, Column { collation, .. }: &Column, left: &str, right: &str) -> String {
+        let Some((charset, _)) = collation.split_once('_') else { return format!("{left} = {right}") };
+        // The first part finds the row in an index.
+        format!(
+            "{left} = convert({right} using {charset}) collate {collation} and cast(convert({left} using utf8mb4) as binary) = cast({right} as binary)"
+        )
+    }
+
+    fn fingerprint(&self, columns: &[&Column]) -> String {
+        let part = |column: &&Column| format!("coalesce(sha2(cast({} as binary), 256), '')", quote_name(&column.name));
+        format!("sha2(concat_ws(',', {}), 256)", columns.iter().map(part).collect::<Vec<_>>().join(", "))
+    }
+
+    fn delete_matching(&self, table: &str, _: &[String], rows: &str, condition: &str) -> String {
+        format!("delete t from {table} t join {rows} s on {condition}")
+    }
+
+    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+        format!("update {table} t join {ROWS} s on {condition} set {}", list(columns, |name| format!("t.{name} = s.{name}")))
+    }
+}

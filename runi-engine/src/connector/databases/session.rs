@@ -1,0 +1,219 @@
+//! What differs between database systems: how to talk to them, what their catalogs say, and a few forms of SQL.
+//!
+//! An error of the kind `InvalidData` means that the database does not accept the rows or the statement, and would not do so later either.
+//! `ResourceBusy` means that another program has a lock. No error may contain the value of a cell.
+
+use runi_model::ir::TableName;
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use std::fmt::Debug;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+
+/// The temporary table with the staged rows.
+pub(super) const ROWS: &str = "runi_rows";
+
+/// The column that tells which load has appended a row, so that a later run can replace these rows.
+pub(super) const LOAD: &str = "_runi_load";
+
+/// What a session does in its transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// Gets the cells of a row. Each is a text as in a CSV file, or the bytes of a binary value.
+pub(super) type EachRow<'a> = dyn FnMut(&[Option<&[u8]>]) -> io::Result<()> + Send + 'a;
+
+/// A Parquet file with the columns of [`ROWS`].
+pub(super) struct StagedRows<'a> {
+    pub(super) path: &'a Path,
+    pub(super) interrupt: &'a AtomicBool,
+}
+
+/// A connection with an open transaction. Dropping it undoes all changes that are not committed.
+///
+/// In the statements, `t` is a row of the table, and `s` a staged one.
+pub(super) trait Session: Debug + Send {
+    fn execute(&mut self, sql: &str) -> io::Result<()>;
+
+    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()>;
+
+    fn commit(&mut self) -> io::Result<()> {
+        self.execute("commit")
+    }
+
+    /// Runs a statement that prepares a table for its rows. A system that cannot undo it runs it outside of the transaction.
+    fn define(&mut self, sql: &str) -> io::Result<()> {
+        self.execute(sql)
+    }
+
+    /// Keeps other sessions from getting the lock of this name until this one ends. Returns `false` if another one has it for `seconds`. A
+    /// transaction that writes to a file has all locks already.
+    fn lock(&mut self, _name: &str, _seconds: u32) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Copies staged rows to the table [`ROWS`].
+    fn stage(&mut self, rows: &StagedRows<'_>) -> io::Result<()>;
+
+    /// All tables that can be read.
+    fn tables(&mut self) -> io::Result<Vec<TableName>>;
+
+    /// `None` if the table does not exist.
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>>;
+
+    /// The name of a table in SQL.
+    fn name(&self, table: &TableName) -> String;
+
+    /// The type of a new column that keeps all values, as [`Column::ty`] writes it.
+    fn column_type(&self, ty: &DataType) -> String;
+
+    /// The type of a new text or binary column that is one of `parts` columns of an index, if it differs from [`Session::column_type`].
+    fn key_type(&self, _ty: &DataType, _parts: usize) -> Option<String> {
+        None
+    }
+
+    /// The type of the column [`LOAD`].
+    fn load_type(&self) -> String {
+        self.column_type(&DataType::Int64)
+    }
+
+    /// The statement that creates a table. `index` has the columns by which loads find rows, unless they are the primary key.
+    fn create_table(&self, table: &str, parts: &str, _index: Option<&str>) -> String {
+        format!("create table if not exists {table} ({parts})")
+    }
+
+    fn drop_temporary(&self, table: &str) -> String {
+        format!("drop table {table}")
+    }
+
+    /// The expression that reads a column as [`EachRow`] needs it.
+    fn selected(&self, column: &Column) -> io::Result<String> {
+        Ok(quote_name(&column.name))
+    }
+
+    /// The condition that the value `left` of `column` is exactly `right`, even if its collation ignores case or spaces.
+    fn equal(&self, column: &Column, left: &str, right: &str) -> String;
+
+    /// An expression with the order of the values.
+    fn ordered(&self, value: &str, _ty: &DataType) -> String {
+        value.to_owned()
+    }
+
+    /// An expression without null, which differs for rows with other values in these columns. Its text has only letters, digits and commas.
+    fn fingerprint(&self, columns: &[&Column]) -> String;
+
+    /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the columns `key`.
+    fn delete_matching(&self, table: &str, key: &[String], rows: &str, condition: &str) -> String;
+
+    /// Sets columns to those of the partner in [`ROWS`].
+    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+        format!("update {table} as t set {} from {ROWS} s where {condition}", list(columns, |name| format!("{name} = s.{name}")))
+    }
+
+    /// The start of a statement that adds rows.
+    fn insert_into(&self) -> &'static str {
+        "insert into"
+    }
+}
+
+/// A table or a view.
+#[derive(Debug, Default)]
+pub(super) struct Relation {
+    pub(super) columns: Vec<Column>,
+    pub(super) primary_key: Vec<String>,
+    /// The columns of the other unique indexes.
+    pub(super) unique: Vec<Vec<String>>,
+    /// A sentence for the user, if Runi cannot change its rows.
+    pub(super) is_read_only: Option<&'static str>,
+}
+
+impl Relation {
+    pub(super) fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// Whether no two rows have the same values in these columns.
+    pub(super) fn is_unique(&self, key: &[String]) -> bool {
+        self.unique.iter().chain([&self.primary_key]).any(|index| !index.is_empty() && index.iter().all(|name| key.contains(name)))
+    }
+
+    /// Adds the unique indexes from rows with the name of an index and of one of its columns. An expression has no name.
+    pub(super) fn add_unique(&mut self, rows: &[[String; 2]]) {
+        for index in rows.chunk_by(|[first, _], [second, _]| first == second) {
+            let names: Vec<String> = index.iter().map(|[_, name]| name.clone()).collect();
+            if names.iter().all(|name| !name.is_empty()) && names != self.primary_key {
+                self.unique.push(names);
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Column {
+    pub(super) name: String,
+    /// It comes from a database that may not be trusted, so it never becomes a part of a statement.
+    pub(super) ty: String,
+    /// The type from which a contract is made.
+    pub(super) declared: String,
+    pub(super) values: Values,
+    /// Empty unless the system needs it to compare texts.
+    pub(super) collation: String,
+    pub(super) is_required: bool,
+    pub(super) has_default: bool,
+    pub(super) is_generated: bool,
+}
+
+/// The values of a column, as far as the database compares them as Runi does.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Values {
+    Integers,
+    Dates,
+    LocalTimes,
+    Instants,
+    /// Any values. Dates and times are texts that start with their day.
+    Mixed,
+    #[default]
+    Other,
+}
+
+/// The rows of a small result as texts. Null is an empty text.
+pub(super) fn texts<const N: usize>(session: &mut dyn Session, sql: &str) -> io::Result<Vec<[String; N]>> {
+    let mut rows = Vec::new();
+    session.query(sql, &mut |cells| {
+        rows.push(std::array::from_fn(|at| String::from_utf8_lossy(cells.get(at).copied().flatten().unwrap_or_default()).into_owned()));
+        Ok(())
+    })?;
+    Ok(rows)
+}
+
+/// The integer in the first cell of a result.
+pub(super) fn number(session: &mut dyn Session, sql: &str) -> io::Result<Option<i64>> {
+    Ok(texts(session, sql)?.first().and_then(|[text]| text.parse().ok()))
+}
+
+/// Whether there is a row. `from` continues a `select` after that word.
+pub(super) fn has_row(session: &mut dyn Session, from: &str) -> io::Result<bool> {
+    Ok(number(session, &format!("select 1 from {from} limit 1"))?.is_some())
+}
+
+pub(super) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Joins what `part` makes of each quoted name with commas.
+pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
+    names.iter().map(|name| part(&quote_name(name))).collect::<Vec<_>>().join(", ")
+}
+
+/// The error for what a table does not accept.
+pub(super) fn refused(why: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, why.into())
+}
+
+/// Explains the error for a second row with the same key, without the key.
+pub(super) const DUPLICATE: &str = "two rows would have the same key in a unique index of the table; its collation may ignore case, accents or \
+                                    spaces at the end; use `mode=merge` to replace rows, or a binary collation to keep such keys apart";

@@ -1,0 +1,222 @@
+//! Files of SQLite.
+//!
+//! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
+
+use super::session::{Access, Column, EachRow, ROWS, Relation, Session, StagedRows, Values, has_row, list, literal, refused, texts};
+use super::values::{self, Value};
+use runi_model::ir::TableName;
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use rusqlite::config::DbConfig;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
+use std::fmt::Write as _;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::Duration;
+
+/// A float keeps each decimal number with this many digits.
+const EXACT_DIGITS: u8 = 15;
+
+#[derive(Debug)]
+pub(super) struct Sqlite(Connection);
+
+impl Sqlite {
+    pub(super) fn open(path: &Path, access: Access) -> io::Result<Self> {
+        // A reader has to write too if it finds the journal of a killed writer. A file that is read-only is opened as such.
+        let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NOFOLLOW | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        flags.set(OpenFlags::SQLITE_OPEN_CREATE, access == Access::Write);
+        let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true).map_err(failed)?;
+        for setting in [
+            DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA,
+            DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW,
+            DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER,
+            DbConfig::SQLITE_DBCONFIG_DQS_DML,
+        ] {
+            connection.set_db_config(setting, false).map_err(failed)?;
+        }
+        connection.busy_timeout(Duration::from_secs(1)).map_err(failed)?;
+        // Both take their locks now, so that nobody can block the commit later.
+        let begin = match access {
+            Access::Read => "pragma query_only = on; begin; select count(*) from main.sqlite_schema",
+            Access::Write => "pragma secure_delete = on; pragma foreign_keys = on; begin exclusive",
+        };
+        let mut session = Self(connection);
+        format!("pragma cell_size_check = on; {begin}").split("; ").try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
+        Ok(session)
+    }
+}
+
+/// The messages of SQLite contain names, but no values.
+fn failed(error: rusqlite::Error) -> io::Error {
+    let (code, text) = match error {
+        rusqlite::Error::SqliteFailure(code, text) => (code.code, text.unwrap_or_else(|| code.to_string())),
+        rusqlite::Error::SqlInputError { error, msg, .. } => (error.code, msg),
+        other => return io::Error::other(other),
+    };
+    match code {
+        ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => io::Error::new(ErrorKind::ResourceBusy, text),
+        _ if text.starts_with("UNIQUE") => refused(format!("{}; {text}", super::session::DUPLICATE)),
+        ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig | ErrorCode::Unknown => refused(text),
+        ErrorCode::NotADatabase => io::Error::other("the file is not an SQLite database; check `type=` and `path=`"),
+        _ => io::Error::other(text),
+    }
+}
+
+impl Session for Sqlite {
+    fn execute(&mut self, sql: &str) -> io::Result<()> {
+        self.0.execute(sql, []).map(drop).map_err(failed)
+    }
+
+    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+        let mut statement = self.0.prepare(sql).map_err(failed)?;
+        let mut numbers = vec![String::new(); statement.column_count()];
+        let mut rows = statement.raw_query();
+        while let Some(row) = rows.next().map_err(failed)? {
+            let mut cells = Vec::with_capacity(numbers.len());
+            for (at, number) in numbers.iter_mut().enumerate() {
+                number.clear();
+                // A float gets the shortest text that means it, so a decimal field accepts it only if nothing is rounded.
+                cells.push(match row.get_ref(at).map_err(failed)? {
+                    ValueRef::Null => None,
+                    ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes),
+                    ValueRef::Integer(value) => write!(number, "{value}").ok().map(|()| String::as_bytes(number)),
+                    ValueRef::Real(value) => write!(number, "{value}").ok().map(|()| String::as_bytes(number)),
+                });
+            }
+            each(&cells)?;
+        }
+        Ok(())
+    }
+
+    fn stage(&mut self, rows: &StagedRows<'_>) -> io::Result<()> {
+        let columns = self.0.prepare(&format!("select * from {ROWS}")).map_err(failed)?.column_count();
+        let mut insert = self.0.prepare(&format!("insert into {ROWS} values ({})", vec!["?"; columns].join(", "))).map_err(failed)?;
+        values::each_row(rows, "+00:00", |row| {
+            let values = row.iter().map(|value| match *value {
+                Value::Null => ValueRef::Null,
+                Value::Integer(value) => ValueRef::Integer(value),
+                Value::Float(value) => ValueRef::Real(value),
+                Value::Text(text) => ValueRef::Text(text.as_bytes()),
+                Value::Bytes(bytes) => ValueRef::Blob(bytes),
+            });
+            insert.execute(params_from_iter(values)).map(drop).map_err(failed)
+        })
+    }
+
+    fn tables(&mut self) -> io::Result<Vec<TableName>> {
+        let query = "select name from main.sqlite_schema where type = 'table' and rootpage > 0 and substr(name, 1, 7) <> 'sqlite_'";
+        Ok(texts(self, query)?.into_iter().map(|[name]| TableName { schema: String::new(), name }).collect())
+    }
+
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+        let name = literal(&table.name);
+        let named = |types: &str| format!("main.sqlite_schema where type in ({types}) and tbl_name = {name} collate nocase");
+        let Some([is_stored]) = texts(self, &format!("select rootpage > 0 from {}", named("'table', 'view'")))?.pop() else {
+            return Ok(None);
+        };
+        if is_stored != "1" {
+            return Err(refused("it is a view or a virtual table, and Runi does not run the code in a database file; name a table"));
+        }
+        let mut relation = Relation::default();
+        if has_row(self, &named("'trigger'"))? {
+            relation.is_read_only =
+                Some("the table has a trigger, and Runi does not run the code in a database file; write to another table");
+        }
+        let columns = format!("pragma_table_xinfo({name}, 'main')");
+        let query = format!(
+            "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, hidden > 1 from {columns} order by cid"
+        );
+        for [name, ty, required, default, key, generated] in texts(self, &query)? {
+            relation.columns.push(Column {
+                name,
+                declared: declared(&ty),
+                values: if ty.contains("int") { Values::Integers } else { Values::Mixed },
+                is_required: required == "1",
+                has_default: default == "1" || key == "1" && ty == "integer",
+                is_generated: generated == "1",
+                ty,
+                ..Column::default()
+            });
+        }
+        relation.primary_key =
+            texts(self, &format!("select name from {columns} where pk > 0 order by pk"))?.into_iter().map(|[name]| name).collect();
+        relation.add_unique(&texts(
+            self,
+            &format!(
+                "select l.name, i.name from pragma_index_list({name}, 'main') l, pragma_index_info(l.name, 'main') i \
+                 where l.\"unique\" and not l.partial order by l.name, i.seqno"
+            ),
+        )?);
+        Ok(Some(relation))
+    }
+
+    fn name(&self, table: &TableName) -> String {
+        format!("main.{}", quote_name(&table.name))
+    }
+
+    fn column_type(&self, ty: &DataType) -> String {
+        match ty {
+            DataType::Boolean => "boolean",
+            ty if ty.is_integer() => "integer",
+            DataType::Float32 | DataType::Float64 => "real",
+            DataType::Decimal { precision: precision @ ..=EXACT_DIGITS, scale } => return format!("decimal({precision},{scale})"),
+            DataType::Binary => "blob",
+            DataType::Date => "date",
+            DataType::Time => "time",
+            DataType::Timestamp { zone: None, .. } => "datetime",
+            DataType::Timestamp { .. } => "timestamptz",
+            _ => "text",
+        }
+        .to_owned()
+    }
+
+    fn equal(&self, _: &Column, left: &str, right: &str) -> String {
+        // The first part finds the row in an index. Without the `+`, `'07'` in a text column would be equal to the number 7.
+        format!("{left} = +{right} and {left} = +{right} collate binary")
+    }
+
+    fn ordered(&self, value: &str, ty: &DataType) -> String {
+        // Both are texts. Their numbers are not exact, so the texts decide between equal ones.
+        match ty {
+            DataType::Timestamp { .. } => format!("(julianday({value}), replace({value}, 'T', ' '))"),
+            DataType::Decimal { .. } => format!("(cast({value} as real), {value})"),
+            _ => value.to_owned(),
+        }
+    }
+
+    fn fingerprint(&self, columns: &[&Column]) -> String {
+        let part = |column: &&Column| format!("typeof({0}) || hex({0})", quote_name(&column.name));
+        columns.iter().map(part).collect::<Vec<_>>().join(" || ',' || ")
+    }
+
+    fn delete_matching(&self, table: &str, key: &[String], rows: &str, condition: &str) -> String {
+        let found = format!("(select {} from {table} t, {rows} s where {condition})", list(key, |name| format!("t.{name}")));
+        let (indexed, exact) = (list(key, str::to_owned), list(key, |name| format!("{name} collate binary")));
+        format!("delete from {table} where ({indexed}) in {found} and ({exact}) in {found}")
+    }
+
+    fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {
+        format!("update or abort {table} as t set {} from {ROWS} s where {condition}", list(columns, |name| format!("{name} = s.{name}")))
+    }
+
+    /// A table can say that conflicts replace or skip rows, which would lose them silently.
+    fn insert_into(&self) -> &'static str {
+        "insert or abort into"
+    }
+}
+
+/// A type of SQL for the values of a column. SQLite accepts any words as a type, and all of its numbers have 64 bits.
+fn declared(ty: &str) -> String {
+    let (word, rest) = ty.split_at(ty.find('(').unwrap_or(ty.len()));
+    let has = |parts: &[&str]| parts.iter().any(|part| ty.contains(part));
+    match word.trim() {
+        _ if has(&["int"]) => "bigint",
+        "decimal" | "numeric" if rest.chars().all(|c| c.is_ascii_digit() || "(, )".contains(c)) => ty,
+        word @ ("boolean" | "bool" | "date" | "time" | "datetime" | "timestamp" | "timestamptz" | "blob" | "json") => word,
+        _ if has(&["real", "floa", "doub"]) => "double",
+        _ => "text",
+    }
+    .to_owned()
+}

@@ -1,0 +1,169 @@
+//! Runi's own tables in a database: the log of loads, the positions of sinks, and the notes of intervals.
+
+use super::session::{Session, has_row, literal, number, texts};
+use super::site::Address;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use runi_model::ir::TableName;
+use runi_model::record::BatchRecord;
+use runi_model::types::DataType;
+use serde::{Deserialize, Serialize};
+use std::io;
+
+const LOADS: &str = "runi_loads";
+const INTERVALS: &str = "runi_intervals";
+const POSITIONS: &str = "runi_positions";
+
+/// The series in [`POSITIONS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+pub(super) const MASK_KEY: &str = "mask key";
+
+fn own(name: &str) -> TableName {
+    TableName { schema: String::new(), name: name.to_owned() }
+}
+
+pub(super) fn exists(session: &mut dyn Session) -> io::Result<bool> {
+    Ok(session.describe(&own(POSITIONS))?.is_some())
+}
+
+/// Creates the tables, unless they exist. [`POSITIONS`] is the last one, so it tells that all of them do.
+pub(super) fn create(session: &mut dyn Session) -> io::Result<()> {
+    if exists(session)? {
+        return Ok(());
+    }
+    let text = session.column_type(&DataType::String);
+    let key = session.key_type(&DataType::String, 3).unwrap_or_else(|| text.clone());
+    let tables = [
+        (
+            LOADS,
+            format!(
+                "number bigint not null, id {text}, inputs {text}, scenario {text}, run {text}, row_count bigint not null, \
+                 loaded_at {text}, primary key (target, number)"
+            ),
+        ),
+        (INTERVALS, format!("note {key} not null, primary key (target, series, note)")),
+        (POSITIONS, format!("id bigint not null, bytes {text}, primary key (target, series)")),
+    ];
+    tables.into_iter().try_for_each(|(name, parts)| {
+        let parts = format!("target {key} not null, series {key} not null, {parts}");
+        session.define(&session.create_table(&session.name(&own(name)), &parts, None))
+    })
+}
+
+/// The name of the batches of a sink, or of the positions and notes at a table.
+pub(super) fn series(series: &str, part: &str) -> String {
+    blake3::hash(format!("{series}\0{part}").as_bytes()).to_hex().to_string()
+}
+
+/// A position that a load stores.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Position {
+    series: String,
+    id: i64,
+    base64: String,
+}
+
+impl Position {
+    pub(super) fn new(series: String, id: i64, bytes: &[u8]) -> Self {
+        Self { series, id, base64: BASE64_STANDARD.encode(bytes) }
+    }
+}
+
+/// A row of the log.
+#[derive(Debug)]
+pub(super) struct Logged {
+    /// It counts the loads of one table.
+    pub(super) number: i64,
+    /// Without those that were erased.
+    pub(super) rows: i64,
+    pub(super) identity: Option<BatchRecord>,
+}
+
+/// What is stored about one table.
+pub(super) struct State {
+    /// As a literal.
+    target: String,
+    loads: String,
+    intervals: String,
+    positions: String,
+}
+
+impl State {
+    pub(super) fn of(session: &dyn Session, address: &Address) -> Self {
+        let [loads, intervals, positions] = [LOADS, INTERVALS, POSITIONS].map(|name| session.name(&own(name)));
+        Self { target: literal(&address.target()), loads, intervals, positions }
+    }
+
+    /// The rows of one of the tables that belong to a series.
+    fn rows(&self, table: &str, series: &str) -> String {
+        format!("{table} where target = {} and series = {}", self.target, literal(series))
+    }
+
+    /// Removes what was stored about an earlier table of this name.
+    pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
+        let mut tables = [&self.loads, &self.intervals, &self.positions].into_iter();
+        tables.try_for_each(|table| session.define(&format!("delete from {table} where target = {}", self.target)))
+    }
+
+    /// The number of the last load, or 0.
+    pub(super) fn last_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+        Ok(number(session, &format!("select max(number) from {} where target = {}", self.loads, self.target))?.unwrap_or(0))
+    }
+
+    pub(super) fn last_of(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Logged>> {
+        let query =
+            format!("select number, row_count, inputs, scenario from {} order by number desc limit 1", self.rows(&self.loads, series));
+        Ok(texts(session, &query)?.into_iter().next().map(|[number, rows, inputs, scenario]| Logged {
+            number: number.parse().unwrap_or_default(),
+            rows: rows.parse().unwrap_or_default(),
+            identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
+        }))
+    }
+
+    /// Whether one of the loads after the number `after` has this ID.
+    pub(super) fn has_load(&self, session: &mut dyn Session, id: &str, after: i64) -> io::Result<bool> {
+        has_row(session, &format!("{} where target = {} and number > {after} and id = {}", self.loads, self.target, literal(id)))
+    }
+
+    pub(super) fn log(&self, session: &mut dyn Session, series: &str, id: &str, run: &str, load: &Logged) -> io::Result<()> {
+        let (inputs, scenario) = load.identity.as_ref().map_or(("", ""), |identity| (&identity.inputs, &identity.scenario));
+        let now = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now()).format("%Y-%m-%d %H:%M:%SZ").to_string();
+        let texts = [series, id, inputs, scenario, run, &now].map(literal).join(", ");
+        session.execute(&format!(
+            "insert into {} (target, series, id, inputs, scenario, run, loaded_at, number, row_count) values ({}, {texts}, {}, {})",
+            self.loads, self.target, load.number, load.rows
+        ))
+    }
+
+    /// Notes that a load has lost rows, so that a later run can still replace the others.
+    pub(super) fn erased(&self, session: &mut dyn Session, load: i64, rows: usize) -> io::Result<()> {
+        session.execute(&format!(
+            "update {} set row_count = row_count - {rows} where target = {} and number = {load}",
+            self.loads, self.target
+        ))
+    }
+
+    pub(super) fn position_id(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<i64>> {
+        number(session, &format!("select id from {}", self.rows(&self.positions, series)))
+    }
+
+    pub(super) fn position(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Vec<u8>>> {
+        let found = texts(session, &format!("select bytes from {}", self.rows(&self.positions, series)))?;
+        found.first().map(|[text]| BASE64_STANDARD.decode(text).map_err(io::Error::other)).transpose()
+    }
+
+    pub(super) fn store(&self, session: &mut dyn Session, Position { series, id, base64 }: &Position) -> io::Result<()> {
+        session.execute(&format!("delete from {}", self.rows(&self.positions, series)))?;
+        session.execute(&format!("insert into {} values ({}, {}, {id}, {})", self.positions, self.target, literal(series), literal(base64)))
+    }
+
+    pub(super) fn notes(&self, session: &mut dyn Session, series: &str) -> io::Result<Vec<String>> {
+        Ok(texts(session, &format!("select note from {}", self.rows(&self.intervals, series)))?.into_iter().map(|[note]| note).collect())
+    }
+
+    pub(super) fn add_note(&self, session: &mut dyn Session, series: &str, note: &str) -> io::Result<()> {
+        if has_row(session, &format!("{} and note = {}", self.rows(&self.intervals, series), literal(note)))? {
+            return Ok(());
+        }
+        session.execute(&format!("insert into {} values ({}, {}, {})", self.intervals, self.target, literal(series), literal(note)))
+    }
+}

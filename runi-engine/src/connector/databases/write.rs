@@ -1,0 +1,112 @@
+//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
+
+use super::Shared;
+use super::changes::Changes;
+use super::claim::Claim;
+use super::load::{Load, Table};
+use super::session::{Access, LOAD};
+use super::site::{Address, Site};
+use super::transaction::Transaction;
+use crate::connector::{Sink, staged};
+use crate::error::EngineError;
+use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
+use crate::sql::types::from_arrow;
+use arrow::array::RecordBatch;
+use arrow::datatypes::FieldRef;
+use runi_model::ir::WriteMode;
+use runi_model::schema::Column;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+#[derive(Debug)]
+struct TableSink {
+    writer: FormatWriter,
+    stage: Stage,
+}
+
+/// Dropping it removes the staged rows, unless a publish journal needs them.
+#[derive(Debug)]
+struct Stage {
+    shared: Arc<Shared>,
+    address: Address,
+    site: Site,
+    load: Load,
+    interrupt: Arc<AtomicBool>,
+    /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
+    transaction: Option<Arc<Transaction>>,
+    directory: TempDirectory,
+    claim: Arc<Claim>,
+}
+
+/// Claims a table, and checks that it can take the rows.
+pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn Sink>, EngineError> {
+    let address = Address::of(spec.location)?;
+    if matches!(spec.mode, WriteMode::History { .. }) {
+        return Err(EngineError::sink(spec.name, format!("`mode=history` is not available for {}", address.system)));
+    }
+    let column = |field: &FieldRef| match from_arrow(field.data_type()) {
+        Some(ty) if !field.name().eq_ignore_ascii_case(LOAD) => {
+            Ok(Column { name: field.name().clone(), ty, nullable: field.is_nullable() })
+        }
+        Some(_) => Err(EngineError::sink(spec.name, format!("the column `{LOAD}` belongs to Runi; give it another name"))),
+        None => Err(EngineError::sink(spec.name, format!("{} has no type for the column `{}`; cast it", address.system, field.name()))),
+    };
+    let columns = spec.schema.fields().iter().map(column).collect::<Result<_, _>>()?;
+    let changes = Changes { columns, mode: spec.mode.clone(), key_is_unique: spec.key_is_unique };
+    let site = shared.writable(&address)?;
+    let claim = Claim::take(shared, &site, &address)?;
+    if let Some(site) = shared.existing(&address)? {
+        let target = shared.connect(&site, Access::Read)?.describe(&address.table);
+        target.and_then(|target| target.map_or(Ok(()), |target| changes.check(&target))).map_err(failed(spec.name, &address))?;
+    }
+    let (writer, directory, file) = staged::create(spec, &shared.root)?;
+    let (shared, load, interrupt) = (Arc::clone(shared), Load::new(spec, changes, file), Arc::clone(&spec.interrupt));
+    Ok(Box::new(TableSink { writer, stage: Stage { shared, address, site, load, interrupt, transaction: None, directory, claim } }))
+}
+
+/// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
+fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> EngineError + 'a {
+    move |error| {
+        if error.kind() == ErrorKind::InvalidData { EngineError::sink(sink, error.to_string()) } else { address.failed("write")(error) }
+    }
+}
+
+impl Sink for TableSink {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+        self.writer.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
+        let Self { writer, mut stage } = *self;
+        let published = Published { path: stage.address.shown.clone().into(), ..writer.finish()? };
+        (stage.load.rows, stage.load.digest) = (published.rows, published.digest.clone());
+        Ok(Box::new(StagedTable { published, stage }))
+    }
+}
+
+#[derive(Debug)]
+struct StagedTable {
+    published: Published,
+    stage: Stage,
+}
+
+impl StagedOutput for StagedTable {
+    fn published(&self) -> Published {
+        self.published.clone()
+    }
+
+    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Stage { shared, address, site, load, interrupt, transaction, claim, .. } = &mut self.stage;
+        claim.check().map_err(address.failed("write"))?;
+        let transaction = transaction.insert(Transaction::of(shared, site, &load.run)?);
+        let prepared = transaction
+            .change(load.id.clone(), |session| load.prepare(&mut Table::hold(session, address)?, batch, &shared.root, interrupt));
+        prepared.map_err(failed(&load.sink, address))?;
+        serde_json::to_value(&*load).map_err(EngineError::engine("cannot plan a publish"))
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.stage.directory.keep(is_needed);
+    }
+}

@@ -1,0 +1,67 @@
+//! The arguments for tables of MySQL, SQLite and DuckDB.
+
+use super::arguments::Arguments;
+use super::{Argument, Mode};
+use crate::check::interval::of_any_interval;
+use runi_model::glob::is_glob;
+use runi_model::ir::{Format, Location, POSTGRES, System, scheme};
+
+impl Arguments<'_, '_> {
+    /// `table=` of the database of `connection=`, or of the file at `path=`.
+    pub(super) fn table_of(&mut self, system: System) -> Option<Location> {
+        let Some(table) = self.values.get("table").cloned() else {
+            self.report_missing("table", "name the table: `table=orders`");
+            return None;
+        };
+        if system.table(&table.text).is_none() {
+            let help = if system == System::DuckDb { "write `name` or `schema.name`" } else { "write the name without a schema" };
+            let help = format!("{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`");
+            self.report(table.place, format!("`{}` is not a valid table name", table.text), &help);
+            return None;
+        }
+        self.check_fixed(&table)?;
+        if system == System::MySql {
+            return self.database_table();
+        }
+        let Some(path) = self.values.get("path").cloned() else {
+            self.report_missing("path", "name the file of the database: `path=\"data/shop.db\"`");
+            return None;
+        };
+        if scheme(&path.text).is_some() {
+            self.report(path.place, format!("a file of {system} must be on the local disk"), "write a path instead of the address");
+            return None;
+        }
+        self.check_fixed(&path)?;
+        Location::in_file(system, &self.check_path(path)?, &table.text)
+    }
+
+    /// Reports a value that stands for several files or tables.
+    fn check_fixed(&mut self, value: &Argument) -> Option<()> {
+        if !is_glob(&of_any_interval(&value.text)) {
+            return Some(());
+        }
+        let help = "remove the pattern or the interval; with `mode=append`, one table has the rows of all intervals";
+        self.report(value.place.clone(), format!("`{}` must name one file or table", value.text), help);
+        None
+    }
+
+    /// Reports a connection to another system than `type=` says.
+    pub(super) fn check_system(&mut self, connection: &Argument, url: &str) -> Option<()> {
+        let found = if scheme(url).is_some_and(|scheme| scheme.starts_with(POSTGRES)) { POSTGRES } else { System::MySql.name() };
+        let ty = self.values.get("type")?.text.clone();
+        if ty == found {
+            return Some(());
+        }
+        let message = format!("the connection `{}` does not lead to a `{ty}` database", connection.text);
+        self.report(connection.place.clone(), message, &format!("write `type={found}`, or name another connection"));
+        None
+    }
+
+    /// Reports a mode that the system cannot hold.
+    pub(super) fn check_database_mode(&mut self, format: &Format, mode: Mode) {
+        if let (Format::Database { system, .. }, Mode::History, Some(value)) = (format, mode, self.values.get("mode")) {
+            let help = "write `mode=merge` to keep the last version of each row, or use `type=delta` or `type=postgres`";
+            self.report(value.place.clone(), format!("`mode=history` is not available for {system}"), help);
+        }
+    }
+}
