@@ -58,7 +58,7 @@ def every_type(args, root):
         assert lines(space, system) == lines(space, "expected"), (system, lines(space, system)[:3], lines(space, f"bad-{system}")[:3])
     query = "select id, big, wide, hex(raw), day, substr(cast(paris as char), 1, 19) from every where tiny < 0"
     space.expect(query, [f"{-(2**63)}|{2**32 - 1}|{full['wide']}|00FF10|9999-12-31|2040-10-28 01:30:00"])
-    assert not space.leftovers()
+    assert not space.leftovers(), space.leftovers()
 
 
 def modes(args, root):
@@ -183,10 +183,13 @@ def kills(args, root):
     space.expect("select id, amount from orders order by id", ["1|5", "2|7"])
     kill("2,8", "no")
     space.sql("sqlite", "create unique index once on orders (id)")
-    space.fails("the same key", "run", exit=1)
+    space.fails("the same key", "run", exit=5)
     space.expect("select amount from orders order by amount", ["5", "7", "9"], ["mysql", "duckdb"])
     space.expect("select amount from orders order by amount", ["5", "7"], ["sqlite"])
-    assert not space.leftovers()
+    space.sql("sqlite", "drop index once")
+    space.run("run")
+    space.expect("select amount from orders order by amount", ["5", "7", "9"])
+    assert not space.leftovers(), space.leftovers()
 
 
 def refusals(args, root):
@@ -219,7 +222,7 @@ def refusals(args, root):
         said = space.fails(why, "run")
         assert "7777" not in said and not (root / "out.csv").exists(), said
         space.expect(f"select old from good{at}; select * from bad{at}", ["1"], [system])
-    assert not space.leftovers()
+    assert not space.leftovers(), space.leftovers()
 
 
 def invalid_cells(args, root):
@@ -236,6 +239,7 @@ def invalid_cells(args, root):
         columns = ", ".join(f"{column} {ty}" for column, ty in zip(["id", "day", "flag", "amount", "name"], types))
         bad = f"(1, {day}, 1, 1, ''), (2, null, 2, 1, ''), (3, null, 1, 0.125, ''), (4, null, 1, 1, {name})"
         space.sql(system, f"create table cells ({columns}); insert into cells values {good}, {bad}")
+        space.sql(system, "alter table cells add column unread text; alter table cells add column neither text")
     space.sql("mysql", f"update cells set id = {2**64 - 1} where id > 9")
     space.run("run")
     for system in SYSTEMS:
@@ -245,7 +249,7 @@ def invalid_cells(args, root):
 
 def erasure(args, root):
     """Only the person's rows are deleted, and the others of their load can still be replaced."""
-    person = contract("Person", "id string @required @pii(name); amount int64", "@key(id)", "@classification(restricted)")
+    person = contract("Person", "id string @required @pii(name) @access(support); amount int64", "@key(id)", "@classification(restricted)")
     write = sinks("people", "contract=Person, mode=append")
     source = 'type=csv, path="in.csv", contract=Person'
     space = Databases(args, root, files(person, scenario("Load", source, write), **{"in.csv": "id,amount\nAnnabel,1\nANNABEL,2\nBob,3\n"}))

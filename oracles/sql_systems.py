@@ -46,7 +46,7 @@ class Databases(Workspace):
     def sql(self, system, statements):
         """The rows of all statements, with `|` between their cells."""
         if system == "mysql":
-            return self.client([*self.mariadb(), self.name], statements)
+            return self.client([*self.mariadb(), self.name], f"set sql_mode = ''; {statements}")
         if system == "duckdb":
             return self.client(["duckdb", "-batch", "-bail", "-init", os.devnull, "-list", "-noheader", "shop.duckdb"], statements)
         with closing(sqlite3.connect(self.root / "shop.db", isolation_level=None)) as connection:

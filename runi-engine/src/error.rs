@@ -46,7 +46,9 @@ pub enum EngineError {
          `[env.NAME.connections]` in `Runi.toml`, or choose the environment with `--env`"
     )]
     NoConnection { connection: String },
-    #[error("`{path}` needs the program `duckdb`, which is not in `PATH`; install it, for example with `pip install duckdb-cli`")]
+    #[error(
+        "`{path}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster"
+    )]
     NoDuckDb { path: String },
     /// A file cannot be read in the format of its source.
     #[error("source `{source_name}`: `{file}` {message}")]

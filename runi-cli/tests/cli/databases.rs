@@ -34,6 +34,16 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
 }
 
 #[test]
+fn a_truncated_file_is_not_read() {
+    let space = Space::rows_with(ROWS, &[(FILE, TABLE)]);
+    space.write("features/read.dsl", READ);
+    space.runi(&["run", "copy-rows"]).exits(0);
+    let whole = space.bytes("out/shop.db");
+    space.write("out/shop.db", &whole[..whole.len() - 10]);
+    space.runi(&["run", "read-rows"]).exits(4).stderr_has(&["the file is truncated"]);
+}
+
+#[test]
 fn check_refuses_what_a_database_cannot_hold() {
     let cases = [
         (r#"type=sqlite, path="a.db", table=t, mode=history"#, "`mode=history` is not available for SQLite"),

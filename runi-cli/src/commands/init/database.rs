@@ -43,11 +43,16 @@ pub(super) fn of_file(target: &Path, shown: &Path, system: System, file: &Path, 
     let contracts = database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
     let file = file.canonicalize().map_err(CommandError::io("use", file))?;
     let inside = target.canonicalize().ok().and_then(|target| file.strip_prefix(target).ok());
-    let path = inside.unwrap_or(&file).to_string_lossy().replace('\\', "/");
-    // Only an environment may name a file outside of the workspace.
-    let (arguments, settings) =
-        (format!("type={}, path=\"${{database}}\"", system.name()), format!("[env.dev.vars]\ndatabase = {path:?}\n"));
-    write_workspace(target, shown, &Origin { name: workspace_name(target), arguments, settings }, contracts, shell)
+    let text = |path: &Path| path.to_string_lossy().replace('\\', "/");
+    let path = inside.or_else(|| file.file_name().map(Path::new)).map(text).unwrap_or_default();
+    // Only an environment may refer to files outside of the workspace.
+    let bind = |contract: &String| {
+        let view = snake_case(contract);
+        format!("[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n", view.replace('_', "-"), text(&file))
+    };
+    let settings = contracts.1.values().filter(|_| inside.is_none()).map(bind).collect::<Vec<_>>().join("\n");
+    let origin = Origin { name: workspace_name(target), arguments: format!("type={}, path={path:?}", system.name()), settings };
+    write_workspace(target, shown, &origin, contracts, shell)
 }
 
 /// How a workspace finds its database.

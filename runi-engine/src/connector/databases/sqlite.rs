@@ -2,7 +2,9 @@
 //!
 //! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
 
-use super::session::{Access, Column, EachRow, ROWS, Relation, Session, StagedRows, Values, has_row, list, literal, refused, texts};
+use super::session::{
+    Access, Column, EachRow, ROWS, Relation, Session, StagedRows, Values, has_row, list, literal, number, refused, texts,
+};
 use super::values::{self, Value};
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
@@ -44,6 +46,11 @@ impl Sqlite {
         };
         let mut session = Self(connection);
         format!("pragma cell_size_check = on; {begin}").split("; ").try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
+        // SQLite would read the missing part of the last page as zeros. Larger pages may be written in parts of this size.
+        let page = number(&mut session, "pragma page_size")?.map_or(1, i64::unsigned_abs).clamp(1, 4096);
+        if !path.metadata()?.len().is_multiple_of(page) {
+            return Err(io::Error::other("the file is truncated: it ends in the middle of a page; copy it again"));
+        }
         Ok(session)
     }
 }
@@ -59,6 +66,9 @@ fn failed(error: rusqlite::Error) -> io::Error {
         ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => io::Error::new(ErrorKind::ResourceBusy, text),
         _ if text.starts_with("UNIQUE") => refused(format!("{}; {text}", super::session::DUPLICATE)),
         ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig | ErrorCode::Unknown => refused(text),
+        ErrorCode::CannotOpen => io::Error::other(format!(
+            "{text}; check its permissions; in a directory that is read-only, it needs `pragma journal_mode = delete` instead of a write-ahead log"
+        )),
         ErrorCode::NotADatabase => io::Error::other("the file is not an SQLite database; check `type=` and `path=`"),
         _ => io::Error::other(text),
     }
