@@ -280,6 +280,10 @@ def untrusted_files(args, root):
     space.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
     space.fails("control character", "contract", "gen", "shop.duckdb", exit=4)
     assert not list(root.glob("**/ran"))
+    # As a text, the file would show its rows without their labels.
+    as_text = scenario("Text", 'type=csv, path="shop.duckdb", header=false, contract=Order', '  @sink(type=csv, path="out.csv")\n')
+    space.write("features/all.dsl", "Feature: All\n" + as_text)
+    space.fails("is a DuckDB database", "run")
 
 
 def contracts_of_tables(args, root):

@@ -2,7 +2,7 @@
 
 use super::SourceSpec;
 use crate::connector::DataFile;
-use runi_model::ir::{Compression, Format};
+use runi_model::ir::{Compression, Format, System};
 use std::io::Read;
 
 /// The number of bytes that are compared. All of [`KNOWN`] are shorter.
@@ -55,6 +55,9 @@ pub(super) fn explain(spec: &SourceSpec<'_>, compression: Compression, start: &[
         return (!next.contains(&format!("`type={}`", format.name()))).then(|| format!("{is}; {next}"));
     }
     match start {
+        _ if System::of_file(start) == Some(System::DuckDb) => {
+            Some("is a DuckDB database; read it with `type=duckdb` and `table=`".to_owned())
+        }
         [1..=255, 0, 1..=255, 0, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16LE -t UTF-8`")),
         [0, 1..=255, 0, 1..=255, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16BE -t UTF-8`")),
         [first, ..] if !is_text && start.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace()) => {
