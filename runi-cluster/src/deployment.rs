@@ -305,6 +305,7 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
         Format::Postgres { connection } | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
             environment.connections.get(connection)
         }
+        Format::Database { connection, .. } => environment.connections.get(connection.as_ref()?),
         _ => None,
     });
     let passwords = passwords.flat_map(|connection| connection.secrets());

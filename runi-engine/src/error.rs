@@ -2,7 +2,7 @@
 
 use crate::mask::Unreadable;
 use crate::sink::Unfinished;
-use runi_model::ir::{POSTGRES, scheme};
+use runi_model::ir::{POSTGRES, System, scheme};
 use runi_state::StateError;
 use std::fmt;
 use std::path::PathBuf;
@@ -49,6 +49,10 @@ pub enum EngineError {
     /// Brokers or their schema registry cannot be used.
     #[error("{message}")]
     Kafka { code: &'static str, message: String },
+    #[error(
+        "`{path}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster"
+    )]
+    NoDuckDb { path: String },
     /// A file cannot be read in the format of its source.
     #[error("source `{source_name}`: `{file}` {message}")]
     BadInput {
@@ -181,7 +185,11 @@ fn missing(pattern: &str) -> String {
     if scheme(pattern) == Some(runi_model::ir::KAFKA) {
         return format!("the topic `{pattern}` does not exist");
     }
-    if scheme(pattern) == Some(POSTGRES) { format!("the table `{pattern}` does not exist") } else { format!("no file matches `{pattern}`") }
+    if scheme(pattern).is_some_and(|scheme| scheme == POSTGRES || System::parse(scheme).is_some()) {
+        format!("the table `{pattern}` does not exist")
+    } else {
+        format!("no file matches `{pattern}`")
+    }
 }
 
 fn quoted<T: fmt::Display>(names: impl IntoIterator<Item = T>) -> String {
@@ -195,6 +203,7 @@ impl EngineError {
         match self {
             Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
             Self::Kafka { code, .. } => code,
+            Self::NoDuckDb { .. } => "E2001",
             Self::Io { .. } => "E0801",
             Self::NoInput { .. } => "E0802",
             Self::BadInput { .. } => "E0803",
@@ -231,6 +240,7 @@ impl EngineError {
             | Self::NoConnector { .. }
             | Self::NoConnection { .. }
             | Self::Kafka { .. }
+            | Self::NoDuckDb { .. }
             | Self::NoInput { .. }
             | Self::Changed { .. }
             | Self::Secret { .. }

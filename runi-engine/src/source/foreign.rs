@@ -2,7 +2,7 @@
 
 use super::SourceSpec;
 use crate::connector::DataFile;
-use runi_model::ir::{Compression, Format};
+use runi_model::ir::{Compression, Format, System};
 use std::io::Read;
 
 /// The number of bytes that are compared. All of [`KNOWN`] are shorter.
@@ -25,7 +25,7 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
     (b"BZh", "is packed with bzip2", "unpack it with `bunzip2`"),
     (b"\xFD7zXZ\0", "is packed with xz", "unpack it with `unxz`"),
     (b"7z\xBC\xAF\x27\x1C", "is a 7z archive", "unpack it with `7z x`"),
-    (b"SQLite format 3\0", "is an SQLite database", "export its table as CSV"),
+    (b"SQLite format 3\0", "is an SQLite database", "read it with `type=sqlite` and `table=`"),
     (b"Obj\x01", "is an Avro file", "convert it to Parquet or JSON lines"),
     (b"ORC", "is an ORC file", "convert it to Parquet"),
     (b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1", "is an old Excel or Word file", "export it as CSV"),
@@ -55,6 +55,9 @@ pub(super) fn explain(spec: &SourceSpec<'_>, compression: Compression, start: &[
         return (!next.contains(&format!("`type={}`", format.name()))).then(|| format!("{is}; {next}"));
     }
     match start {
+        _ if System::of_file(start) == Some(System::DuckDb) => {
+            Some("is a DuckDB database; read it with `type=duckdb` and `table=`".to_owned())
+        }
         [1..=255, 0, 1..=255, 0, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16LE -t UTF-8`")),
         [0, 1..=255, 0, 1..=255, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16BE -t UTF-8`")),
         [first, ..] if !is_text && start.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace()) => {

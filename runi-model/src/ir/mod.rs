@@ -3,6 +3,7 @@
 //! All references are resolved: names are node ids, reusable steps are expanded, contracts and masks are attached. The engine reads no
 //! files except the data.
 
+mod database;
 mod during;
 mod golden;
 mod kafka;
@@ -14,6 +15,7 @@ mod stream;
 mod table_name;
 mod write_mode;
 
+pub use database::System;
 pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
 pub use location::{
