@@ -54,6 +54,13 @@ pub enum EngineError {
         /// A phrase that continues the sentence after the file name.
         message: String,
     },
+    /// As [`EngineError::BadInput`], for a workbook or a JSON document. Their problems have codes of their own.
+    #[error("source `{source_name}`: `{file}` {message}")]
+    BadShape { code: &'static str, source_name: String, file: String, message: String },
+    #[error(
+        "sink `{sink}`: column `{column}` has a character that its encoding does not have; write `encoding=\"utf-8-sig\"`, or replace it"
+    )]
+    NotEncodable { sink: String, column: String },
     /// A file was modified during the run, so its rows may come from different versions of it.
     #[error(
         "source `{source_name}`: `{file}` was changed while it was read, so nothing was published; run again when the file is complete"
@@ -175,6 +182,8 @@ impl EngineError {
             Self::Io { .. } => "E0801",
             Self::NoInput { .. } => "E0802",
             Self::BadInput { .. } => "E0803",
+            Self::BadShape { code, .. } => code,
+            Self::NotEncodable { .. } => "E2105",
             Self::Drift { .. } => "E0804",
             Self::RuleFailed { .. } => "E0805",
             Self::Query { .. } => "E0806",

@@ -31,6 +31,8 @@ pub struct Imported {
     pub notes: Vec<Note>,
     /// The words that mean null in a sample, such as `NA`.
     pub nulls: Vec<String>,
+    /// The other arguments that a source needs for a sample, such as `delimiter=";"`.
+    pub arguments: Vec<String>,
 }
 
 /// A guess or a suggestion that the user should review.

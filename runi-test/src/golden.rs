@@ -149,12 +149,24 @@ fn repeated_key(table: &Table, schema: &SchemaRef, key: &[String]) -> Result<Opt
     Ok(keys.iter().position(|cells| !seen.insert(cells)).map(|at| (at, row_text(key.iter().zip(&keys[at])))))
 }
 
-/// How the input of a golden is read: by its extension. CSV files are read with the settings of the source if it is CSV too.
+/// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
 fn location(path: &str, declared: Option<&Location>) -> Result<Location, String> {
+    // The name of a file does not tell that it has fixed widths.
+    if let Some(declared) =
+        declared.filter(|declared| matches!(declared.format, Format::FixedWidth(_)) && Location::from_path(path).is_none())
+    {
+        return Ok(Location { path: path.to_owned(), ..declared.clone() });
+    }
     let mut found = Location::from_path(path)
         .ok_or_else(|| format!("`{path}`: the input of a golden must be a .csv, .tsv, .jsonl, .parquet or .arrow file"))?;
     if let (Format::Csv(csv), Some(Location { format: Format::Csv(declared), .. })) = (&mut found.format, declared) {
         *csv = Csv { compression: Compression::Auto, ..declared.clone() };
+    }
+    if let Some(declared) = declared.filter(|declared| declared.format.name() == found.format.name()) {
+        found.shape.clone_from(&declared.shape);
+        if matches!(declared.format, Format::Spreadsheet(_)) {
+            found.format = declared.format.clone();
+        }
     }
     Ok(found)
 }

@@ -104,10 +104,11 @@ impl From<SynthError> for Failure {
 
 fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &Report, shell: &Shell) -> Result<(), Failure> {
     let out = global.directory().join(&args.out);
-    let location = Location::from_path(&*args.out).filter(|location| !location.format.is_table()).ok_or_else(|| {
-        CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
-            .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
-    })?;
+    let location =
+        Location::from_path(&*args.out).filter(|location| !location.format.is_table() && !location.is_shaped()).ok_or_else(|| {
+            CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
+                .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
+        })?;
     let (contracts, root) = (workspace.contracts(), workspace::root(global)?);
     let mut options =
         Options { locale: args.locale, rows_of: args.rows_of.iter().cloned().collect(), ..Options::new(args.rows, args.seed) };

@@ -56,6 +56,7 @@ mod repository_files;
 mod running;
 mod sampled_contracts;
 mod secure;
+mod shapes;
 mod show;
 mod since;
 mod source_reads;

@@ -58,6 +58,7 @@ impl<'a> Lowering<'a> {
     fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let refused = [
+            (source.location.is_shaped(), "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`"),
             (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
             (contract.is_some_and(|contract| !contract.renamed.is_empty()), "`@renamed_from`"),
             (

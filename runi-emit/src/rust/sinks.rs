@@ -13,6 +13,8 @@ use runi_model::types::DataType;
 pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> {
     let compression = |compression: Compression| format!("Compression::{compression:?}");
     Ok(match &location.format {
+        Format::FixedWidth(_) | Format::Spreadsheet(_) => return Err(format!("`type={}`", location.format.name())),
+        _ if location.is_shaped() => return Err("arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned()),
         Format::Postgres { .. } => return Err("a table of a database".to_owned()),
         _ if location.scheme().is_some() => return Err("an address; it only uses the local disk".to_owned()),
         Format::Parquet { encryption_key: Some(_) } => return Err("`encryption_key=`".to_owned()),

@@ -1,7 +1,9 @@
 //! The files that connectors find and formats read: a name, a size, and bytes that can be read at any offset.
 
 use crate::error::EngineError;
+use crate::source::shapes::Reading;
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 use runi_model::ir::Compression;
@@ -29,6 +31,11 @@ pub trait Blob: Debug + Send + Sync {
     fn changed_at(&self) -> Option<SystemTime> {
         None
     }
+
+    /// The modification time that the system shows, for `file_modified=`.
+    fn modified_at(&self) -> Option<DateTime<Utc>> {
+        None
+    }
 }
 
 /// Bytes that several threads can read at the same time.
@@ -53,6 +60,8 @@ pub struct DataFile {
     pub(crate) bytes: u64,
     /// Never `Auto`.
     pub(crate) compression: Compression,
+    /// `None` for plain files.
+    pub(crate) reading: Option<Arc<Reading>>,
     blob: Arc<dyn Blob>,
 }
 
@@ -63,7 +72,7 @@ impl DataFile {
     pub fn new(name: impl Into<Arc<str>>, bytes: u64, compression: Compression, blob: Arc<dyn Blob>) -> Self {
         let name = name.into();
         let compression = compression.resolve(&name);
-        Self { name, bytes, compression, blob }
+        Self { name, bytes, compression, reading: None, blob }
     }
 
     /// The path or the address, for errors.
@@ -89,6 +98,10 @@ impl DataFile {
 
     pub(crate) fn changed_at(&self) -> Option<SystemTime> {
         self.blob.changed_at()
+    }
+
+    pub(crate) fn modified_at(&self) -> Option<DateTime<Utc>> {
+        self.blob.modified_at()
     }
 
     /// Fails if the file was modified, replaced or removed since it was found. Some files are opened more than once, and every read must

@@ -98,6 +98,11 @@ impl Blob for LocalFile {
     fn changed_at(&self) -> Option<SystemTime> {
         self.changed_at
     }
+
+    fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
+        let seconds = self.version.modified?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+        chrono::DateTime::from_timestamp(seconds.try_into().ok()?, 0)
+    }
 }
 
 /// When a file was last written, moved or linked. A copy can have the modification time of another file.

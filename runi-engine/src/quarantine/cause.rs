@@ -4,6 +4,7 @@ use crate::rows::RawCell;
 use crate::rules::bounds::scaled_number;
 use crate::rules::explain::quoted;
 use crate::source::plain;
+use crate::source::shapes::notation;
 use crate::sql::types::type_name;
 use arrow::datatypes::DataType;
 use serde_json::Value;
@@ -20,7 +21,7 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
         return Some(format!("{} is a text, because it is in quotes", quoted(&format!("\"{text}\""))));
     }
     let shown = quoted(text);
-    Some(match number_problem(ty, text) {
+    Some(match number_problem(ty, text).or_else(|| notation::advice(ty, text).map(str::to_owned)) {
         Some(problem) => format!("{shown} {problem}"),
         None => shown,
     })
@@ -43,6 +44,7 @@ fn number_problem(ty: &DataType, text: &str) -> Option<String> {
     Some(match ty {
         DataType::Decimal128(..) if !is_exact => format!("has more than {scale} digits after the decimal point"),
         _ if ty.is_integer() && text.contains(['.', 'e', 'E']) => "is not written as a whole number".to_owned(),
+        _ if text.contains('.') && is_valid(ty, text) => "does not have the separators that the source states".to_owned(),
         _ => format!("is out of the range of {}", type_name(ty)),
     })
 }

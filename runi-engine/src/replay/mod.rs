@@ -21,7 +21,7 @@ use crate::run::{RunOptions, RunOutcome, run};
 use crate::source::plain::JsonRecord;
 use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
 use runi_model::contract::Contract;
-use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, SourceNode};
+use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, Shape, SourceNode};
 use runi_model::record::{ReplayedRecord, RunRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
@@ -243,7 +243,9 @@ impl<'a> Replay<'a> {
             let NodeKind::Source(source) = &mut node.kind else { continue };
             (source.only_new, source.since) = (false, None);
             if node.id == replaced {
-                source.location = Location::new(ADDRESS, Format::Csv(Csv::default()));
+                // The quarantine has the texts of the source, so they keep their notation.
+                let shape = Box::new(Shape { notation: source.location.notation(), ..Shape::default() });
+                source.location = Location { shape, ..Location::new(ADDRESS, Format::Csv(Csv::default())) };
             }
         }
         // Thresholds and assertions are about whole inputs.

@@ -20,6 +20,9 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
             let (file, message) = (shown(&source_name, &file), shown(&source_name, &message));
             EngineError::BadInput { source_name, file, message }
         }
+        EngineError::BadShape { code, source_name, file, message } => {
+            EngineError::BadShape { code, file: shown(&source_name, &file), source_name, message }
+        }
         EngineError::Changed { source_name, file } => EngineError::Changed { file: shown(&source_name, &file), source_name },
         EngineError::Drift { source_name, contract, details } => {
             EngineError::Drift { details: shown(&source_name, &details), source_name, contract }

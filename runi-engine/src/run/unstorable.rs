@@ -45,6 +45,7 @@ impl Flaw {
     /// Whether a column can have this flaw when it is written.
     fn concerns(self, format: &Format, ty: &DataType, mask: Option<&Mask>) -> bool {
         let is_json = match format {
+            Format::FixedWidth(_) | Format::Spreadsheet(_) => false,
             Format::Json { .. } => true,
             Format::Csv(_) | Format::Postgres { .. } => ty.is_nested(),
             Format::Parquet { .. } | Format::Arrow | Format::Delta => false,

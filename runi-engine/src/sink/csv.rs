@@ -3,6 +3,7 @@
 //! In a file with one column, null is an empty line, as in PostgreSQL and DuckDB. So an empty text is always quoted there.
 
 use super::cell_text::{CellTexts, PLAIN};
+use super::charset::Charset;
 use super::encode::{EncodeError, Encoder};
 use super::offsets;
 use super::output::{CompressedOutput, Encoded};
@@ -10,7 +11,7 @@ use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::FieldRef;
 use arrow::json::writer::EncoderOptions;
 use arrow::util::display::FormatOptions;
-use runi_model::ir::Csv;
+use runi_model::ir::{Csv, Shape};
 use std::io::Write as _;
 
 /// The size at which the buffer is written to the output.
@@ -25,26 +26,46 @@ pub(super) struct CsvEncoder {
     is_special: [bool; 256],
     /// Whether numbers, booleans, dates and times never need quotes.
     plain_is_bare: bool,
+    /// `None` for UTF-8.
+    charset: Option<Charset>,
+    decimal_comma: bool,
     fields: Vec<FieldRef>,
     buffer: Vec<u8>,
 }
 
 impl CsvEncoder {
-    pub(super) fn new(output: CompressedOutput, dialect: Csv, fields: &[FieldRef]) -> Self {
+    pub(super) fn new(output: CompressedOutput, dialect: Csv, shape: &Shape, fields: &[FieldRef]) -> Result<Self, EncodeError> {
+        let (charset, decimal_comma) = (shape.encoding.as_deref().map(Charset::new), shape.notation.decimal_comma);
         let null = dialect.nulls.first().cloned().unwrap_or_default();
         let special = [dialect.delimiter, dialect.quote, b'\n', b'\r'];
         let is_special = std::array::from_fn(|byte| special.iter().any(|special| usize::from(*special) == byte));
-        let plain_is_bare = dialect.nulls.iter().all(String::is_empty) && !special.iter().any(|special| PLAIN.contains(special));
+        let plain_is_bare =
+            !decimal_comma && dialect.nulls.iter().all(String::is_empty) && !special.iter().any(|special| PLAIN.contains(special));
         let buffer = Vec::with_capacity(CHUNK * 2);
-        let mut encoder = Self { output, dialect, null, is_special, plain_is_bare, fields: fields.to_vec(), buffer };
+        let mut encoder =
+            Self { output, dialect, null, is_special, plain_is_bare, charset, decimal_comma, fields: fields.to_vec(), buffer };
+        if charset.is_some_and(|charset| charset.has_mark) {
+            encoder.buffer.extend_from_slice("\u{feff}".as_bytes());
+        }
         if encoder.dialect.header {
             for (i, field) in fields.iter().enumerate() {
                 encoder.write_delimiter(i);
+                encoder.check(i, field.name().as_bytes())?;
                 encoder.write_cell(field.name().as_bytes());
             }
             encoder.buffer.push(b'\n');
         }
-        encoder
+        Ok(encoder)
+    }
+
+    /// Fails for a text that the encoding cannot write.
+    fn check(&self, column: usize, text: &[u8]) -> Result<(), EncodeError> {
+        match self.charset {
+            Some(charset) if !text.is_ascii() && charset.encode(text).is_none() => {
+                Err(EncodeError::NotEncodable(self.fields.get(column).map(|field| field.name().clone()).unwrap_or_default()))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn write_delimiter(&mut self, column: usize) {
@@ -72,7 +93,11 @@ impl CsvEncoder {
     }
 
     fn flush(&mut self) -> Result<(), EncodeError> {
-        self.output.write_all(&self.buffer)?;
+        match self.charset.map(|charset| charset.encode(&self.buffer)) {
+            None => self.output.write_all(&self.buffer)?,
+            Some(Some(bytes)) => self.output.write_all(&bytes)?,
+            Some(None) => return Err(EncodeError::Unsupported("its encoding cannot write the text in `nulls=`".to_owned())),
+        }
         self.buffer.clear();
         Ok(())
     }
@@ -104,6 +129,10 @@ impl Encoder for CsvEncoder {
                     return Err(unprintable(fields.get(i)));
                 }
                 if !is_bare {
+                    if self.decimal_comma && fields.get(i).is_some_and(|field| field.data_type().is_numeric()) {
+                        text.iter_mut().filter(|byte| **byte == b'.').for_each(|point| *point = b',');
+                    }
+                    self.check(i, &text)?;
                     self.write_cell(&text);
                 }
             }

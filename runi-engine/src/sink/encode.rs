@@ -29,12 +29,15 @@ pub(super) enum EncodeError {
     Io(io::Error),
     /// The format does not support the rows.
     Unsupported(String),
+    /// The encoding does not have a character of this column.
+    NotEncodable(String),
 }
 
 impl EncodeError {
     pub(super) fn at(self, sink: &str, path: &Path) -> EngineError {
         match self {
             Self::Io(source) => EngineError::Io { action: "write", path: path.to_owned(), source },
+            Self::NotEncodable(column) => EngineError::NotEncodable { sink: sink.to_owned(), column },
             Self::Unsupported(message) => EngineError::sink(sink, message),
         }
     }

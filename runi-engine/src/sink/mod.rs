@@ -16,6 +16,7 @@ mod arrow_ipc;
 mod batch;
 mod block;
 mod cell_text;
+mod charset;
 mod claim;
 mod column_settings;
 pub(crate) mod columns;

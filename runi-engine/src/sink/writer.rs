@@ -91,6 +91,7 @@ impl Encoding {
     /// The columns with the types that the format has for them.
     pub(super) fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
+            Format::FixedWidth(_) | Format::Spreadsheet(_) => columns::plain_fields(schema),
             Format::Csv(_) | Format::Json { .. } | Format::Arrow => columns::plain_fields(schema),
             Format::Parquet { .. } | Format::Delta => columns::parquet_fields(schema),
             Format::Postgres { .. } => columns::postgres_fields(schema),
@@ -100,7 +101,12 @@ impl Encoding {
     pub(super) fn encoder(&self, fields: &[FieldRef], output: Output) -> Result<Box<dyn Encoder>, EncodeError> {
         let compressed = |output, compression: Compression| CompressedOutput::new(output, compression.resolve(&self.location.path));
         Ok(match &self.location.format {
-            Format::Csv(format) => Box::new(CsvEncoder::new(compressed(output, format.compression)?, format.clone(), fields)),
+            Format::FixedWidth(_) | Format::Spreadsheet(_) => {
+                return Err(EncodeError::Unsupported("Runi only reads this format; write CSV instead".to_owned()));
+            }
+            Format::Csv(format) => {
+                Box::new(CsvEncoder::new(compressed(output, format.compression)?, format.clone(), &self.location.shape, fields)?)
+            }
             Format::Json { compression } => Box::new(JsonEncoder::new(compressed(output, *compression)?, fields)),
             Format::Parquet { .. } => Box::new(ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?),
             Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),

@@ -19,20 +19,20 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
     (b"ARROW1", "is an Arrow file", "read it with `type=arrow`"),
     (b"\xFF\xFE\0\0", "is UTF-32, but Runi needs UTF-8", "convert it with `iconv -f UTF-32 -t UTF-8`"),
     (b"\0\0\xFE\xFF", "is UTF-32, but Runi needs UTF-8", "convert it with `iconv -f UTF-32 -t UTF-8`"),
-    (b"\xFF\xFE", UTF_16, "convert it with `iconv -f UTF-16 -t UTF-8`"),
-    (b"\xFE\xFF", UTF_16, "convert it with `iconv -f UTF-16 -t UTF-8`"),
-    (b"PK\x03\x04", "is a ZIP archive or an Excel workbook", "unpack it with `unzip`, or export the sheet as CSV"),
+    (b"\xFF\xFE", UTF_16, "read it with `encoding=\"utf-16\"`"),
+    (b"\xFE\xFF", UTF_16, "read it with `encoding=\"utf-16\"`"),
+    (b"PK\x03\x04", "is a ZIP archive or an Excel workbook", "unpack it with `unzip`, or read it with `type=spreadsheet`"),
     (b"BZh", "is packed with bzip2", "unpack it with `bunzip2`"),
     (b"\xFD7zXZ\0", "is packed with xz", "unpack it with `unxz`"),
     (b"7z\xBC\xAF\x27\x1C", "is a 7z archive", "unpack it with `7z x`"),
     (b"SQLite format 3\0", "is an SQLite database", "export its table as CSV"),
     (b"Obj\x01", "is an Avro file", "convert it to Parquet or JSON lines"),
     (b"ORC", "is an ORC file", "convert it to Parquet"),
-    (b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1", "is an old Excel or Word file", "export it as CSV"),
+    (b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1", "is an old Excel or Word file", "read a workbook with `type=spreadsheet`"),
     (b"%PDF-", "is a PDF file", "get the data in another format"),
 ];
 
-const UTF_16: &str = "is UTF-16, but Runi needs UTF-8";
+const UTF_16: &str = "is UTF-16";
 
 /// Compressions that text sources support: the first bytes, the name, the extension, and the program that unpacks them.
 const COMPRESSIONS: [(&[u8], &str, &str, &str); 2] =
@@ -42,7 +42,7 @@ const COMPRESSIONS: [(&[u8], &str, &str, &str); 2] =
 /// the file. `None` if the file may have this format. Bytes of compressed files must be decompressed.
 pub(super) fn explain(spec: &SourceSpec<'_>, compression: Compression, start: &[u8]) -> Option<String> {
     let format = &spec.location.format;
-    let is_text = matches!(format, Format::Csv(_) | Format::Json { .. });
+    let is_text = matches!(format, Format::Csv(_) | Format::FixedWidth(_) | Format::Json { .. });
     if let Some((_, name, extension, program)) = COMPRESSIONS.iter().find(|(known, ..)| start.starts_with(known)) {
         let next = if is_text && compression == Compression::None {
             format!("read it with `compression={name}`, or add `.{extension}` to its name")
@@ -55,8 +55,8 @@ pub(super) fn explain(spec: &SourceSpec<'_>, compression: Compression, start: &[
         return (!next.contains(&format!("`type={}`", format.name()))).then(|| format!("{is}; {next}"));
     }
     match start {
-        [1..=255, 0, 1..=255, 0, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16LE -t UTF-8`")),
-        [0, 1..=255, 0, 1..=255, ..] => Some(format!("{UTF_16}; convert it with `iconv -f UTF-16BE -t UTF-8`")),
+        [1..=255, 0, 1..=255, 0, ..] => Some(format!("{UTF_16}; read it with `encoding=\"utf-16le\"`")),
+        [0, 1..=255, 0, 1..=255, ..] => Some(format!("{UTF_16}; read it with `encoding=\"utf-16be\"`")),
         [first, ..] if !is_text && start.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace()) => {
             let name = if *first == b'{' { "json" } else { "csv" };
             Some(format!("is a text file; read it with `type={name}`"))

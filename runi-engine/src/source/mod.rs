@@ -24,6 +24,8 @@ mod path_columns;
 pub mod plain;
 pub(crate) mod postgres;
 mod read_before;
+pub mod shapes;
+mod sheet;
 mod text;
 mod typed;
 mod whole;
@@ -33,7 +35,8 @@ pub use drift::Drift;
 pub(crate) use drift::WARN_ABOUT_DRIFT;
 pub use read_before::ReadBefore;
 pub(crate) use read_before::{Read, Seen};
-pub use text::decompressed;
+pub use sheet::{DetectedSheet, detect_sheet};
+pub use text::{converted, decompressed};
 pub(crate) use typed::{footers, open_table};
 pub(crate) use whole::{contract_of, drain, read_all};
 
@@ -91,6 +94,8 @@ impl SourceSpec<'_> {
     #[must_use]
     pub fn compression(&self) -> Compression {
         match self.location.format {
+            Format::FixedWidth(ref format) => format.compression,
+            Format::Spreadsheet(_) => Compression::Auto,
             Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
             Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Postgres { .. } => Compression::None,
         }
@@ -262,7 +267,10 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
     if let Some(contract) = spec.contract.filter(|_| files.is_empty()) {
         return Ok(OpenSource::empty(contract));
     }
+    let files = if spec.location.is_shaped() { files.into_iter().map(|file| file.with_shape(spec)).collect() } else { files };
     match &spec.location.format {
+        Format::FixedWidth(format) => shapes::fixed::open(spec, format, files, options),
+        Format::Spreadsheet(format) => sheet::open(spec, format, files, options),
         Format::Csv(format) => csv::open(spec, format, files, options),
         Format::Json { .. } => json::open(spec, files, options),
         Format::Parquet { .. } => typed::open_parquet(spec, files, options),

@@ -15,10 +15,13 @@ use std::collections::HashMap;
 /// The value of each column, as text.
 pub(super) type PathValues = HashMap<String, Option<String>>;
 
-/// The fields of the contract that are in the path of a file. `has` tells which ones the file itself has, because these count more.
+/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has, because these count more.
 pub(super) fn values(spec: &SourceSpec<'_>, file: &DataFile, has: impl Fn(&str) -> bool) -> PathValues {
     let is_field = |name: &str| spec.contract.is_some_and(|contract| contract.field(name).is_some());
-    hive::values(&file.name).filter(|(name, _)| is_field(name) && !has(name)).collect()
+    hive::values(&file.name)
+        .chain(super::shapes::file_values(&spec.location.shape, file))
+        .filter(|(name, _)| is_field(name) && !has(name))
+        .collect()
 }
 
 /// Whether drift remains although the path has these values.

@@ -45,7 +45,9 @@ pub enum Format {
     /// Open Data Contract Standard, YAML.
     Odcs,
     Csv,
-    /// JSON lines: one object per line.
+    /// Workbooks of Excel and LibreOffice.
+    Spreadsheet,
+    /// JSON lines, arrays and documents.
     Json,
     Parquet,
     /// Arrow IPC files and streams.
@@ -63,6 +65,7 @@ impl Format {
         Self::Sql,
         Self::Odcs,
         Self::Csv,
+        Self::Spreadsheet,
         Self::Json,
         Self::Parquet,
         Self::Arrow,
@@ -80,6 +83,7 @@ impl Format {
             Self::Sql => "sql",
             Self::Odcs => "odcs",
             Self::Csv => "csv",
+            Self::Spreadsheet => "spreadsheet",
             Self::Json => "json",
             Self::Parquet => "parquet",
             Self::Arrow => "arrow",
@@ -90,7 +94,7 @@ impl Format {
     /// [`Input::bytes`].
     #[must_use]
     pub fn is_sample(self) -> bool {
-        matches!(self, Self::Csv | Self::Json | Self::Parquet | Self::Arrow)
+        matches!(self, Self::Csv | Self::Spreadsheet | Self::Json | Self::Parquet | Self::Arrow)
     }
 
     /// The format of a file by its name. `.json` is ambiguous, since both JSON Schemas and rows use it.
@@ -109,6 +113,7 @@ impl Format {
             "sql" | "ddl" => Self::Sql,
             "yaml" | "yml" => Self::Odcs,
             "csv" | "tsv" => Self::Csv,
+            "xlsx" | "xlsm" | "xls" | "ods" => Self::Spreadsheet,
             "jsonl" | "ndjson" => Self::Json,
             "parquet" => Self::Parquet,
             "arrow" | "arrows" | "feather" | "ipc" => Self::Arrow,
@@ -163,6 +168,8 @@ pub struct Options {
     pub name: Option<String>,
     /// The SQL dialect: `postgres`, `snowflake`, `bigquery`, …; `generic` by default.
     pub dialect: Option<String>,
+    /// The sheet of a workbook; by default the first one that is not hidden.
+    pub sheet: Option<String>,
     /// The number of rows to read from a sample; by default all of them.
     pub rows: Option<u64>,
     /// Whether the contract of a sample may contain values of the data: the words of enums, and ranges.
@@ -209,7 +216,7 @@ pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError
         Format::Avro => avro::import(input),
         Format::Protobuf => protobuf::import(input),
         Format::Sql => sql::import(input),
-        Format::Csv | Format::Json | Format::Parquet | Format::Arrow => sample::import(format, input),
+        Format::Csv | Format::Spreadsheet | Format::Json | Format::Parquet | Format::Arrow => sample::import(format, input),
     }?;
     remove_invalid_parts(imported, input)
 }

@@ -17,6 +17,7 @@ use runi_model::diagnostics::privacy::{golden_leak, label_lost, rows_chosen_by_s
 use runi_model::diagnostics::sinks::{alert_into_data, golden_into_data, same_target};
 use runi_model::diagnostics::workspace::state_is_no_source;
 use runi_model::glob::{is_glob, literal_prefix, matcher};
+use runi_model::ir::RecordFormat;
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
 
@@ -207,6 +208,10 @@ fn lost_labels(labeled: &LabeledEndpoint<'_>, is_sink: bool, reader: &Reader<'_>
     let contract = &reader.contract.binding.contract;
     let has_raw_records = from.has_raw_records;
     let matching = ColumnMatch::of(from.format, source.format);
+    // Two sheets of a workbook, or two roots of a document, have different cells.
+    if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other)) {
+        return Vec::new();
+    }
     if matching == ColumnMatch::ByName && !has_raw_records && from.contract == source.contract {
         return Vec::new();
     }

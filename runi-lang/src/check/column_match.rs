@@ -19,6 +19,7 @@ impl ColumnMatch {
     pub(super) fn of(written: RecordFormat, read: RecordFormat) -> Self {
         match (written, read) {
             (RecordFormat::Csv { header: false, .. }, _) if written == read => Self::ByPosition,
+            (RecordFormat::Shaped(layout), _) if written == read && !layout.has_names => Self::ByPosition,
             // The files of a Delta table are Parquet files with the same columns.
             (RecordFormat::Delta, RecordFormat::Parquet) | (RecordFormat::Parquet, RecordFormat::Delta) => Self::ByName,
             _ if written == read => Self::ByName,

@@ -12,7 +12,7 @@ use super::scenario::ScenarioChecker;
 use super::sinks::{CheckedSink, check_sinks};
 use crate::ast::{Args, FeatureFile, SinkRoute};
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Csv, Format, Pipeline};
+use runi_model::ir::{Csv, Pipeline};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
@@ -94,13 +94,13 @@ fn endpoint_facts(args: &Args, endpoint: &Endpoint, labeled: Vec<LabeledColumn>)
     let path = of_any_interval(&location.path);
     Some(EndpointFacts {
         of_all_days: endpoint.of_all_days.clone(),
-        has_own_nulls: matches!(&location.format, Format::Csv(csv) if csv.nulls != Csv::default().nulls),
+        has_own_nulls: location.format.nulls().is_some_and(|nulls| nulls != Csv::default().nulls),
         keeps_rows: endpoint.mode != Mode::Overwrite,
         contract: args.text("contract").map(str::to_owned),
         labeled,
         table: endpoint.table.clone(),
         previous: endpoint.previous,
-        ..EndpointFacts::new(path, location.format.record_format(), endpoint.place.at.clone())
+        ..EndpointFacts::new(path, location.record_format(), endpoint.place.at.clone())
     })
 }
 

@@ -1,6 +1,7 @@
 //! Where sources read and sinks write: from the arguments of a tag and the rebindings of the environment.
 
 mod arguments;
+mod shapes;
 
 use super::ctx::Ctx;
 use super::interval::{BOUNDS, of_any_interval};
@@ -39,6 +40,7 @@ impl EndpointKind {
     fn is_kept(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
+            Self::Source if matches!(name, "filename" | "file_modified") => shapes::names(self, new_type).contains(&name),
             Self::Source => matches!(name, "contract" | "since" | "lookback"),
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
@@ -207,6 +209,7 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
     let mut arguments = Arguments { ctx, kind, name, tag: &tag, values, is_valid };
     let has_unnamed = args.positional().next().is_some();
     let location = if has_unnamed { None } else { arguments.location() };
+    let location = location.map(|location| arguments.with_shape(location));
     let mode = arguments.mode(location.as_ref());
     let since = arguments.since(location.as_ref());
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);

@@ -79,6 +79,7 @@ mod reusable;
 mod rows;
 mod rows_between;
 mod scenario;
+mod shape_fields;
 mod since;
 mod sink_columns;
 mod sinks;

@@ -247,6 +247,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let mut rows = Choices::of_source(&name);
         if let Some(entry) = &entry {
             self.facts.contracts.push(entry.binding.contract.name.clone());
+            if let Some(location) = &endpoint.location {
+                super::shape_fields::check(ctx, location, &entry.binding.contract, &place);
+            }
             rows.add_contract(ctx, entry, &cols, &place);
             for col in cols.iter().filter(|col| by_nulls && !col.column.nullable) {
                 rows.add(place.clone(), "`nulls=` of the source", col.value.clone());

@@ -47,9 +47,8 @@ const NO_VALUE: &[&str] =
 
 /// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this value then.
 pub(crate) fn nulls_are_values(format: &Format) -> bool {
-    let Format::Csv(csv) = format else { return false };
     let is_value = |text: &String| !NO_VALUE.contains(&text.to_lowercase().trim_matches(['<', '>', '(', ')', '[', ']', ' ']));
-    csv.nulls.iter().any(is_value)
+    format.nulls().unwrap_or_default().iter().any(is_value)
 }
 
 /// Adds the rows of the sources that a contract refers to, because they decide which references are valid.

@@ -32,6 +32,7 @@ pub mod privacy;
 pub mod properties;
 pub mod run;
 pub mod security;
+pub mod shapes;
 pub mod sinks;
 mod suggest;
 pub mod syntax;
@@ -49,6 +50,7 @@ const GROUPS: &[&[&Code]] = &[
     names::ALL,
     types::ALL,
     contracts::ALL,
+    shapes::ALL,
     sinks::ALL,
     privacy::ALL,
     workspace::ALL,

@@ -219,7 +219,8 @@ pub fn missing_parameter(place: Place, step: &str, name: &str, ty: &str) -> Diag
 pub fn unknown_connector(place: Place, name: &str) -> Diagnostic {
     let known = ConnectorType::available_names();
     let diagnostic = Diagnostic::new(&UNKNOWN_CONNECTOR, place, format!("unknown connector `{name}`")).with_label("not a connector type");
-    match nearest(name, &known) {
+    let is_workbook = ["excel", "xlsx", "xlsm", "xls", "ods"].contains(&name);
+    match if is_workbook { Some("spreadsheet") } else { nearest(name, &known) } {
         Some(connector) => did_you_mean(diagnostic, connector, replacement(name, connector)),
         None => diagnostic.with_help(format!("the types are {}", quoted_list(&known))),
     }

@@ -1,5 +1,6 @@
 //! Where data is, and how it is encoded there.
 
+use super::{FixedWidth, Layout, Shape, Sheet};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -10,6 +11,8 @@ pub struct Location {
     /// Sources may use globs.
     pub path: String,
     pub format: Format,
+    #[serde(default, skip_serializing_if = "Shape::is_plain")]
+    pub shape: Box<Shape>,
 }
 
 /// A value of `type=` in a source or sink.
@@ -38,6 +41,19 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
         ],
     ),
     available("json", &[("path", None), ("compression", Some("auto"))]),
+    available(
+        "spreadsheet",
+        &[
+            ("path", None),
+            ("sheet", None),
+            ("range", None),
+            ("header", Some("true")),
+            ("merged", Some("labels")),
+            ("stop_at_empty", Some("false")),
+            ("nulls", Some("")),
+        ],
+    ),
+    available("fixed_width", &[("path", None), ("widths", None), ("columns", None), ("nulls", Some("")), ("compression", Some("auto"))]),
     available("parquet", &[("path", None), ("encryption_key", None)]),
     available("arrow", &[("path", None)]),
     available("delta", &[("path", None), ("table", None)]),
@@ -86,6 +102,8 @@ impl ConnectorType {
 #[must_use]
 pub fn is_default_argument(name: &str, value: &str) -> bool {
     matches!((name, value), ("mode", "overwrite") | ("metadata" | "deletion_vectors", "false"))
+        || matches!((name, value), ("encoding", "utf-8" | "UTF-8" | "utf8") | ("skip", "0") | ("decimal_separator", "."))
+        || matches!((name, value), ("ambiguous" | "nonexistent", "quarantine") | ("filename" | "file_modified", "false"))
         || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.contains(&(name, Some(value))))
 }
 
@@ -94,7 +112,10 @@ pub fn is_default_argument(name: &str, value: &str) -> bool {
 #[serde(rename_all = "snake_case", tag = "type")]
 pub enum Format {
     Csv(Csv),
-    /// One JSON object per line.
+    FixedWidth(FixedWidth),
+    /// A table in a workbook of Excel or LibreOffice.
+    Spreadsheet(Sheet),
+    /// One JSON object per line. A source also reads arrays and documents.
     Json {
         compression: Compression,
     },
@@ -182,7 +203,7 @@ fn extension(path: &str) -> Option<&str> {
 impl Location {
     #[must_use]
     pub fn new(path: impl Into<String>, format: Format) -> Self {
-        Self { path: path.into(), format }
+        Self { path: path.into(), format, shape: Box::default() }
     }
 
     /// Chooses the format by the extension, which may be followed by `.gz` or `.zst`. `None` if the extension is unknown.
@@ -194,11 +215,11 @@ impl Location {
         let format = match extension {
             "csv" => Format::Csv(Csv::default()),
             "tsv" => Format::Csv(Csv { delimiter: b'\t', ..Csv::default() }),
-            _ => [Format::json(), Format::parquet(), Format::Arrow]
+            _ => [Format::json(), Format::parquet(), Format::Arrow, Format::Spreadsheet(Sheet::default())]
                 .into_iter()
                 .find(|format| format.record_format().extensions().contains(&extension))?,
         };
-        Some(Self { path, format })
+        Some(Self::new(path, format))
     }
 
     /// A table such as `sales.orders` of the database at `url`. Without a schema, it is in `public`. `None` if the name is invalid.
@@ -297,6 +318,8 @@ impl Format {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Csv(_) => "csv",
+            Self::FixedWidth(_) => "fixed_width",
+            Self::Spreadsheet(_) => "spreadsheet",
             Self::Json { .. } => "json",
             Self::Parquet { .. } => "parquet",
             Self::Arrow => "arrow",
@@ -316,6 +339,8 @@ impl Format {
     pub fn record_format(&self) -> RecordFormat {
         match self {
             Self::Csv(csv) => RecordFormat::Csv { header: csv.header, delimiter: csv.delimiter, quote: csv.quote },
+            Self::FixedWidth(format) => RecordFormat::Shaped(Layout::of_fixed_width(format)),
+            Self::Spreadsheet(sheet) => RecordFormat::Shaped(Layout::of_sheet(sheet)),
             Self::Json { .. } => RecordFormat::Json,
             Self::Parquet { .. } => RecordFormat::Parquet,
             Self::Arrow => RecordFormat::Arrow,
@@ -330,6 +355,7 @@ impl Format {
 #[serde(rename_all = "snake_case")]
 pub enum RecordFormat {
     Csv { header: bool, delimiter: u8, quote: u8 },
+    Shaped(Layout),
     Json,
     Parquet,
     Arrow,
@@ -343,6 +369,7 @@ impl RecordFormat {
     pub fn extensions(self) -> &'static [&'static str] {
         match self {
             Self::Csv { .. } => &["csv", "tsv", "psv", "txt"],
+            Self::Shaped(layout) => layout.extensions(),
             Self::Json => &["json", "jsonl", "ndjson"],
             Self::Parquet | Self::Delta => &["parquet"],
             Self::Arrow => &["arrow", "arrows", "ipc", "feather"],
@@ -373,6 +400,7 @@ impl std::fmt::Display for RecordFormat {
                 }
                 Ok(())
             }
+            Self::Shaped(layout) => write!(f, "{layout}"),
             Self::Json => f.write_str("JSON"),
             Self::Parquet => f.write_str("Parquet"),
             Self::Arrow => f.write_str("Arrow"),

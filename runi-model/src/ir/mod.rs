@@ -8,6 +8,8 @@ mod golden;
 mod location;
 mod partitions;
 mod resources;
+mod shape;
+mod sheet;
 mod sink;
 mod table_name;
 mod write_mode;
@@ -19,6 +21,8 @@ pub use location::{
 };
 pub use partitions::is_partition_file;
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
+pub use shape::{Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16};
+pub use sheet::{CellRange, Merged, SHEET_COLUMNS, Sheet, column_letters};
 pub use sink::{METADATA, Route, SinkColumn, SinkNode};
 pub use table_name::TableName;
 pub use write_mode::{VALID_FROM, VALID_TO, WriteMode};

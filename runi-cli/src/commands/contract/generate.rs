@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Formats: go, rust, json-schema, avro, protobuf, sql, odcs, csv, json, parquet, arrow.\nAn existing contract keeps the parts that its source cannot contain, such as owner, keys and rules.\n\nExamples:\n  runi contract gen models/order.go\n  runi contract gen src/models.rs --type Order --check\n  runi contract gen data/orders.csv --name OrderRaw --check\n  runi contract gen --connection shop sales.orders"
+    after_help = "Formats: go, rust, json-schema, avro, protobuf, sql, odcs, csv, spreadsheet, json, parquet, arrow.\nAn existing contract keeps the parts that its source cannot contain, such as owner, keys and rules.\n\nExamples:\n  runi contract gen models/order.go\n  runi contract gen src/models.rs --type Order --check\n  runi contract gen data/orders.csv --name OrderRaw --check\n  runi contract gen --connection shop sales.orders"
 )]
 pub(crate) struct ContractGenArgs {
     /// Files to read; `-` reads stdin. With `--connection`, tables or schemas (default: all)
@@ -45,6 +45,9 @@ pub(crate) struct ContractGenArgs {
     /// SQL dialect of the source, if it cannot be detected
     #[arg(long, value_name = "NAME")]
     pub dialect: Option<String>,
+    /// Sheet of a workbook (default: the first one that is not hidden)
+    #[arg(long, value_name = "NAME", conflicts_with = "connection")]
+    pub sheet: Option<String>,
     /// Read only the first N rows of a data file, and mark no column as required or unique
     #[arg(long, value_name = "N")]
     pub rows: Option<u64>,
@@ -202,7 +205,7 @@ fn import_source(
         return Err(CommandError::usage(format!("the format of `{name}` cannot be detected"))
             .hint(format!("set it with `--from`: {}", names.join(", "))));
     };
-    let input = Input { name, bytes: &bytes, path: (!is_stdin).then_some(path.as_path()), options };
+    let input = Input { name, bytes: if format.is_sample() { &[] } else { &bytes }, path: (!is_stdin).then_some(path.as_path()), options };
     match import(format, &input) {
         Ok(imported) => Ok(Some(imported)),
         Err(ImportError::Source { diagnostics }) => {
@@ -227,7 +230,17 @@ fn import_source(
 fn import_options(args: &ContractGenArgs, known: &[String], sensitive: Vec<String>) -> Options {
     let ContractGenArgs { types, name, dialect, rows, values, .. } = args;
     let (types, name, dialect) = (types.clone(), name.clone(), dialect.clone());
-    Options { types, known: known.to_vec(), name, dialect, rows: *rows, values: *values, sensitive, tables: BTreeMap::new() }
+    Options {
+        types,
+        known: known.to_vec(),
+        name,
+        dialect,
+        sheet: args.sheet.clone(),
+        rows: *rows,
+        values: *values,
+        sensitive,
+        tables: BTreeMap::new(),
+    }
 }
 
 fn read_stdin(args: &ContractGenArgs) -> Result<Vec<u8>, CommandError> {

@@ -13,9 +13,11 @@ use runi_engine::error::EngineError;
 use runi_engine::run::RunOptions;
 use runi_lang::check::validation;
 use runi_lang::workspace::Workspace;
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{Format, Location, NodeKind};
 use runi_model::record::RunStatus;
 use serde_json::json;
+use std::ffi::OsStr;
+use std::path::Path;
 
 #[derive(Debug, Args)]
 #[command(
@@ -73,7 +75,13 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
     }
     let mut location = match &args.connection {
         Some(connection) => table(&workspace, connection, data)?,
-        None => workspace::data_location(global, data, args.file_key.as_ref())?,
+        None => match shaped_source(&workspace, &entry.binding.contract.name, data).filter(|_| args.file_key.is_none()) {
+            Some(source) => {
+                let path = std::path::absolute(global.directory().join(data)).map_err(CommandError::io("use", data))?;
+                Location { path: path.to_string_lossy().replace('\\', "/"), ..source }
+            }
+            None => workspace::data_location(global, data, args.file_key.as_ref())?,
+        },
     };
     if let Format::Csv(csv) = &mut location.format
         && !args.null.is_empty()
@@ -96,6 +104,21 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
         return Err(error.into());
     }
     Ok(if outcome.record.status == RunStatus::Succeeded { Exit::Ok } else { Exit::Problems })
+}
+
+/// How a scenario reads such a file with this contract, if its name does not tell that: with a sheet or an encoding, for example.
+fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Location> {
+    let pipelines = workspace.pipelines(&*workspace::engine(), &[]).ok()?;
+    let sources = pipelines.iter().flat_map(|pipeline| &pipeline.nodes).filter_map(|node| match &node.kind {
+        NodeKind::Source(source) if source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract) => {
+            Some(&source.location)
+        }
+        _ => None,
+    });
+    let extension = |path: &str| Path::new(path).extension().map(OsStr::to_owned);
+    let fits = |source: &&Location| source.format.record_format().has_file(data) || extension(&source.path) == extension(data);
+    // The source of this very file comes first.
+    sources.filter(fits).min_by_key(|source| !Path::new(data).ends_with(&source.path)).filter(|source| source.is_shaped()).cloned()
 }
 
 fn table(workspace: &Workspace, connection: &str, name: &str) -> Result<Location, CommandError> {

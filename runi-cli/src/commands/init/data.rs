@@ -39,16 +39,16 @@ pub(super) fn exec(target: &Path, shown: &Path, data: &[PathBuf], global: &Globa
         }
     }
     if datasets.is_empty() {
-        return Err(CommandError::usage("there are no data files").hint("use .csv, .tsv, .jsonl, .parquet or .arrow files"));
+        return Err(CommandError::usage("there are no data files").hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"));
     }
     let name = std::path::absolute(target).ok().and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     let mut manifest = format!("[workspace]\nname = {:?}\n", name.unwrap_or_else(|| "workspace".to_owned()));
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned())];
     for dataset in datasets.values() {
         let view = snake_case(&dataset.name);
-        let (contract, nulls) = dataset.contract(shell)?;
+        let (contract, arguments) = dataset.contract(shell)?;
         written.push((format!("contracts/{view}.contract"), contract));
-        written.push((format!("features/{view}.dsl"), dataset.feature(&view, &nulls)));
+        written.push((format!("features/{view}.dsl"), dataset.feature(&view, &arguments)));
         if Path::new(&dataset.path).is_absolute() {
             // Only an environment may refer to files outside of the workspace.
             let _ = write!(manifest, "\n[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n", view.replace('_', "-"), dataset.path);
@@ -71,7 +71,10 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
     }
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(CommandError::io("read", path))?;
     let paths = entries.into_iter().map(|entry| entry.path());
-    let mut files: Vec<PathBuf> = paths.filter(|path| path.is_file() && Location::from_path(path.to_string_lossy()).is_some()).collect();
+    // Excel keeps such a file beside a workbook while somebody has it open.
+    let is_lock = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("~$"));
+    let mut files: Vec<PathBuf> =
+        paths.filter(|path| !is_lock(path) && path.is_file() && Location::from_path(path.to_string_lossy()).is_some()).collect();
     files.sort();
     Ok(files)
 }
@@ -83,7 +86,7 @@ impl Dataset {
         let path = inside.unwrap_or_else(|| absolute.clone()).to_string_lossy().replace('\\', "/");
         let location = Location::from_path(path.as_str()).ok_or_else(|| {
             CommandError::usage(format!("the format of `{}` cannot be detected", file.display()))
-                .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
+                .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow file")
         })?;
         let name = path.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
         let words = name.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
@@ -111,30 +114,30 @@ impl Dataset {
         }
     }
 
-    /// The text of the contract, and the words that mean null.
+    /// The text of the contract, and the arguments that its source needs.
     fn contract(&self, shell: &Shell) -> Result<(String, Vec<String>), CommandError> {
         let options = Options { name: Some(self.name.clone()), ..Options::default() };
         let name = self.sample.to_string_lossy();
         let input = Input { name: &name, bytes: &[], path: Some(&self.sample), options: &options };
-        let format = Format::from_path(&name).ok_or_else(|| CommandError::usage(format!("the format of `{name}` cannot be detected")))?;
+        let format = Format::guess(&name, &[]).ok_or_else(|| CommandError::usage(format!("the format of `{name}` cannot be detected")))?;
         let mut imported = import(format, &input)?;
         imported.contracts.iter_mut().for_each(|contract| contract.name.clone_from(&self.name));
         for loss in &imported.losses {
             shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
         }
         let text = write::file(&imported.contracts).map_err(|error| CommandError::problems(error.to_string()))?;
-        Ok((imported.contracts.first().map(|contract| annotate(&text, contract, &imported.notes)).unwrap_or(text), imported.nulls))
+        // The first word is the empty cell, which stays null.
+        imported.arguments.extend((!imported.nulls.is_empty()).then(|| format!("nulls={:?}", format!("|{}", imported.nulls.join("|")))));
+        Ok((imported.contracts.first().map(|contract| annotate(&text, contract, &imported.notes)).unwrap_or(text), imported.arguments))
     }
 
     /// A scenario that writes the valid rows as Parquet, and the others with their reasons.
-    fn feature(&self, view: &str, nulls: &[String]) -> String {
+    fn feature(&self, view: &str, arguments: &[String]) -> String {
         let (kind, name) = (self.location.format.name(), &self.name);
-        let delimiter = if self.path.contains(".tsv") { ", delimiter=\"\\t\"" } else { "" };
-        // The first word is the empty cell, which stays null.
-        let nulls = if nulls.is_empty() { String::new() } else { format!(", nulls={:?}", format!("|{}", nulls.join("|"))) };
+        let arguments: String = arguments.iter().flat_map(|argument| [", ", argument]).collect();
         let path = if Path::new(&self.path).is_absolute() { self.path.rsplit('/').next().unwrap_or_default() } else { &self.path };
         format!(
-            "Feature: {name}\n\nScenario: Load {view}\n  @source(type={kind}, path=\"{path}\"{delimiter}{nulls}, contract={name}) as {view}\n  \
+            "Feature: {name}\n\nScenario: Load {view}\n  @source(type={kind}, path=\"{path}\"{arguments}, contract={name}) as {view}\n  \
              @sink(type=parquet, path=\"out/{view}.parquet\", contract={name})\n  @sink(type=json, path=\"out/invalid/{view}.jsonl\", on=invalid)\n"
         )
     }

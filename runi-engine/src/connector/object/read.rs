@@ -96,9 +96,12 @@ impl Blob for Object {
     }
 
     fn changed_at(&self) -> Option<SystemTime> {
+        SystemTime::from(self.modified_at()?).checked_add(TOLERANCE)
+    }
+
+    fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
         // Web servers that do not tell the time get the year 1970.
-        let modified = Some(self.meta.last_modified).filter(|modified| modified.timestamp() > 0)?;
-        SystemTime::from(modified).checked_add(TOLERANCE)
+        Some(self.meta.last_modified).filter(|modified| modified.timestamp() > 0)
     }
 }
 

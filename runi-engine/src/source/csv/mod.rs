@@ -44,15 +44,14 @@ pub(super) fn open(spec: &SourceSpec<'_>, format: &Csv, files: Vec<DataFile>, op
         }
         let format = CsvFormat::new(*delimiter, *quote, nulls);
         let cells = first.map(|record| format.texts(record));
+        let in_file = || names.iter().filter(|name| spec.location.shape.file_fields().all(|own| own != *name)).cloned().collect();
         let columns: Vec<String> = match (cells, *header) {
-            (None, _) => names.clone(),
+            (None, _) => in_file(),
             (Some(cells), true) => {
                 let cells: Option<Vec<String>> = cells.into_iter().map(|cell| String::from_utf8(cell).ok()).collect();
-                cells.ok_or_else(|| {
-                    bad("has a header that is not UTF-8; convert it, for example with `iconv -f WINDOWS-1252 -t UTF-8`".to_owned())
-                })?
+                cells.ok_or_else(|| bad(format!("has a header that {}", file.invalid_text())))?
             }
-            (Some(_), false) if spec.contract.is_some() => names.clone(),
+            (Some(_), false) if spec.contract.is_some() => in_file(),
             (Some(cells), false) => (1..=cells.len()).map(|i| format!("column_{i}")).collect(),
         };
         if let Some(duplicate) = columns.iter().map(String::as_str).collect::<Names>().duplicate() {

@@ -1,4 +1,4 @@
-//! Reads JSON lines: one object per line.
+//! Reads JSON lines: one object per line. Arrays and documents are converted to lines while they are read.
 //!
 //! A JSON file has no header, so the first 100 records of each file determine its drift before the run: an unknown key, or a required field
 //! that is missing in all of them. Unknown keys of later records are found while they are read. Any record may omit an optional field. The
@@ -26,7 +26,7 @@ use std::sync::Arc;
 const SAMPLE: usize = 100;
 
 /// # Errors
-/// When a file is a JSON array, or the contract does not allow the drift.
+/// When a document is invalid, or the contract does not allow the drift.
 pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
     let several = files.len() > 1;
     let known = spec.contract.map(keys_of);
@@ -34,8 +34,7 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
     let mut seen = Sample::default();
     let mut needed = Vec::new();
     for file in files {
-        let head = head(spec, &file, Framing::Lines, SAMPLE)?;
-        reject_array(spec, &file, &head)?;
+        let (file, head) = first_records(spec, file)?;
         let sample = sample(&head);
         let in_path = path_columns::values(spec, &file, |name| sample.keys.iter().any(|key| key == name));
         if let (Some(contract), Some(known)) = (spec.contract, &known) {
@@ -65,15 +64,27 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
     Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
 }
 
-/// Rejects files that contain one JSON array. Otherwise, each of their lines would be a malformed record.
-fn reject_array(spec: &SourceSpec<'_>, file: &DataFile, head: &Head) -> Result<(), EngineError> {
-    let first = head.records.first().map(|span| span.slice(&head.data).trim_ascii()).unwrap_or_default();
-    let whole = Scanner::new(first, 0, first.len()).whole().is_ok();
-    let one_array = first.starts_with(b"[") && (!whole || head.records.len() == 1);
-    if !one_array {
-        return Ok(());
-    }
-    Err(spec.bad_input(&file.name, "is a JSON array, but Runi needs one object per line; convert it with `jq -c '.[]'`"))
+/// The file with the root of its records, if it is not JSON lines, and the first records.
+fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Head), EngineError> {
+    // The text as it is shows whether the file has another format.
+    let text = if file.is_document() { file.clone().with_reading(|reading| reading.shape.root = None) } else { file.clone() };
+    let lines = head(spec, &text, Framing::Lines, SAMPLE)?;
+    let line = |at: usize| lines.records.get(at).map(|span| span.slice(&lines.data).trim_ascii()).unwrap_or_default();
+    let first = line(0);
+    let file = match first {
+        _ if file.is_document() => file,
+        [b'[', ..] if lines.records.len() == 1 || Scanner::new(first, 0, first.len()).whole().is_err() => {
+            file.with_reading(|reading| reading.shape.root = Some(Vec::new()))
+        }
+        b"{" if line(1).starts_with(b"\"") => {
+            let message = "has an object over several lines; name the array of the records, such as `root=\"data.items\"`, or write \
+                           `root=\"$\"` if each object is a record";
+            return Err(spec.bad_input(&file.name, message));
+        }
+        _ => return Ok((file, lines)),
+    };
+    let records = head(spec, &file, Framing::Lines, SAMPLE)?;
+    Ok((file, records))
 }
 
 /// The keys of the first records of a file.

@@ -6,6 +6,7 @@ use crate::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows};
 use crate::source::cell::Cell;
 use crate::source::column::{Cells, build};
 use crate::source::path_columns::Constant;
+use crate::source::shapes::{file_cells, notation};
 use crate::source::{Decoded, Drift, Piece, even_batch_rows};
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
@@ -79,7 +80,7 @@ impl<F: TextFormat> Piece for TextBatches<F> {
                     Err(refusal) => refusal,
                 },
                 None if memchr(0, span.slice(&piece.data)).is_some() => "contains a NUL byte".to_owned().into(),
-                None => "is not UTF-8".to_owned().into(),
+                None => piece.file.file.invalid_text().into(),
             };
             match refusal {
                 Refusal::Malformed(reason) => malformed.push(piece.malformed(record, reason)),
@@ -118,9 +119,10 @@ impl<F: TextFormat> TextPiece<F> {
         let mut failures = Vec::new();
         for (column, field) in schema.fields().iter().enumerate() {
             let cells = Cells { data: &data, cells, width: schema.fields().len(), column, rows, quote };
-            let (array, failed) = match self.file.in_path.get(field.name()) {
-                Some(text) => Constant::new(field.data_type(), text.as_deref())?.repeat(rows)?,
-                None => build(field.data_type(), &cells).map(|built| (built.array, built.failures))?,
+            let (array, failed) = match (self.file.in_path.get(field.name()), self.file.file.notation()) {
+                (None, Some(own)) => notation::build(own, field.data_type(), &cells).map(|built| (built.array, built.failures))?,
+                (Some(text), _) => Constant::new(field.data_type(), text.as_deref())?.repeat(rows)?,
+                (None, None) => build(field.data_type(), &cells).map(|built| (built.array, built.failures))?,
             };
             arrays.push(array);
             failures.extend(failed.map(|rows| CellFailures { column, rows }));
@@ -151,11 +153,12 @@ impl<F: TextFormat> TextPiece<F> {
 
     /// `None` if the records have no lines.
     fn known_line(&self, record: usize) -> Option<u64> {
-        (!self.file.format.is_binary()).then(|| self.line_of(record))
+        (!self.file.format.is_binary() && !self.file.file.is_document()).then(|| self.line_of(record))
     }
 
     fn drifted(&self, record: usize, contract: String, drift: &Drift) -> EngineError {
-        let details = format!("in line {} of `{}`, {drift}", self.line_of(record), self.file.file.name);
+        let place = self.known_line(record).map_or_else(|| format!("record {}", self.number_of(record)), |line| format!("line {line}"));
+        let details = format!("in {place} of `{}`, {drift}", self.file.file.name);
         EngineError::Drift { source_name: self.shared.source.to_string(), contract, details }
     }
 
@@ -195,7 +198,10 @@ impl<F> TextRecords<F> {
 
 impl<F: TextFormat> RawRecords for TextRecords<F> {
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        self.piece.file.format.raw(self.piece.span(self.record(row)).slice(&self.piece.data))
+        let file = &self.piece.file;
+        let mut cells = file.format.raw(self.piece.span(self.record(row)).slice(&self.piece.data));
+        cells.extend(file_cells(&file.file, &file.in_path));
+        cells
     }
 
     fn number(&self, row: usize) -> u64 {

@@ -4,8 +4,9 @@ use crate::connector::{DataFile, Reader};
 use crate::digest;
 use crate::error::EngineError;
 use crate::source::InputFile;
+use crate::source::shapes::Conversion;
 use flate2::bufread::MultiGzDecoder;
-use runi_model::ir::Compression;
+use runi_model::ir::{Compression, Shape};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -77,9 +78,37 @@ pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, EngineError> {
     Ok(Box::new(input.decoder))
 }
 
+/// As [`decompressed`], but converts the file to UTF-8, and a JSON document to lines. The errors of the reader contain an [`EngineError`].
+///
+/// # Errors
+/// When the file cannot be opened.
+pub fn converted(path: &Path, shape: &Shape) -> Result<Box<dyn Read>, EngineError> {
+    if shape.is_plain() {
+        return decompressed(path);
+    }
+    let file = DataFile::local(path.to_path_buf(), path.to_string_lossy().into_owned(), Compression::Auto)?;
+    Ok(Box::new(Input::open(&"sample".into(), &file.with_reading(|reading| reading.shape = shape.clone()), &Arc::default())?))
+}
+
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut bytes = Vec::new();
+        self.append(&mut bytes, buffer.len()).map_err(io::Error::other)?;
+        bytes.as_slice().read(buffer)
+    }
+}
+
+/// The first `limit` bytes of a file, decompressed but not converted.
+pub(in crate::source) fn whole(source: &str, file: &DataFile, limit: usize) -> Result<Vec<u8>, EngineError> {
+    let mut bytes = Vec::new();
+    Input::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;
+    Ok(bytes)
+}
+
 /// An open text file.
 pub(super) struct Input {
     decoder: Decoder,
+    conversion: Option<Box<Conversion>>,
     file: DataFile,
     source: Arc<str>,
 }
@@ -108,7 +137,7 @@ impl Input {
             }
             Compression::Auto | Compression::None => Decoder::Plain(reader),
         };
-        Ok(Self { decoder, file: file.clone(), source: Arc::clone(source) })
+        Ok(Self { decoder, conversion: Conversion::of(source, file), file: file.clone(), source: Arc::clone(source) })
     }
 
     /// Appends up to `n` bytes to the buffer. Fewer than `n` mean the end of the file.
@@ -116,6 +145,13 @@ impl Input {
     /// # Errors
     /// When the file cannot be read or decompressed.
     pub(super) fn append(&mut self, buffer: &mut Vec<u8>, n: usize) -> Result<usize, EngineError> {
+        let Some(mut conversion) = self.conversion.take() else { return self.append_stored(buffer, n) };
+        let result = conversion.append(&mut |bytes, n| self.append_stored(bytes, n), buffer, n);
+        self.conversion = Some(conversion);
+        result
+    }
+
+    fn append_stored(&mut self, buffer: &mut Vec<u8>, n: usize) -> Result<usize, EngineError> {
         let result = self.decoder.by_ref().take(n as u64).read_to_end(buffer);
         result.map_err(|error| match self.decoder {
             Decoder::Plain(_) => EngineError::io("read", &*self.file.name)(error),

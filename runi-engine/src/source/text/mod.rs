@@ -9,7 +9,8 @@ mod input;
 mod lines;
 
 pub(super) use frame::{Framing, Span};
-pub use input::decompressed;
+pub(super) use input::whole;
+pub use input::{converted, decompressed};
 
 use super::cell::Cell;
 use super::drift::Drift;
@@ -185,7 +186,7 @@ impl<F: TextFormat> TextReader<F> {
             at_start: true,
             at_header: file.has_header,
             records: 0,
-            lines: 0,
+            lines: file.file.shape().map_or(0, |shape| shape.skip.into()),
             file: Arc::clone(file),
         }))
     }

@@ -17,7 +17,7 @@ thread_local! {
 ///
 /// # Errors
 /// The error of `read`, or [`EngineError::BadInput`] if it panics.
-pub(super) fn guarded<T>(source: &str, file: &str, read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+pub(in crate::source) fn guarded<T>(source: &str, file: &str, read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     hide_guarded_panics();
     let outer = GUARDED.replace(true);
     // This is unwind safe, because a panic drops the reader with its incomplete state.

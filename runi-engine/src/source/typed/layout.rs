@@ -2,7 +2,7 @@
 
 use super::{Fields, parts};
 use crate::error::EngineError;
-use crate::rows::CellFailures;
+use crate::rows::{CellFailures, RawCell};
 use crate::source::path_columns::Constant;
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
@@ -30,6 +30,8 @@ pub(super) struct Layout {
     origins: Vec<ColumnSource>,
     /// The indices of the required columns in the file, ascending.
     pub(super) roots: Vec<usize>,
+    /// The name and the time of the file, if they are fields.
+    pub(super) of_file: Vec<RawCell>,
 }
 
 impl Layout {
@@ -52,7 +54,11 @@ impl Layout {
                 .map_or(Ok(ColumnSource::Nothing), |text| Constant::new(field.data_type(), text.as_deref()).map(ColumnSource::Constant))
         };
         let origins = fields.columns.iter().zip(fields.schema.fields()).map(origin).collect::<Result<_, _>>()?;
-        Ok(Self { schema: Arc::clone(&fields.schema), origins, roots })
+        Ok(Self { schema: Arc::clone(&fields.schema), origins, roots, of_file: Vec::new() })
+    }
+
+    pub(super) fn with_cells(self, of_file: Vec<RawCell>) -> Self {
+        Self { of_file, ..self }
     }
 
     /// Converts a batch that has exactly the columns of [`Self::roots`].

@@ -2,7 +2,7 @@
 
 mod delta;
 mod file_statistics;
-mod guard;
+pub(super) mod guard;
 mod ipc;
 mod layout;
 mod messages;
@@ -15,6 +15,7 @@ pub(super) use ipc::open as open_arrow;
 pub(super) use parquet::open as open_parquet;
 
 use super::drift::{self, ColumnMatch, Drift};
+use super::shapes::file_cells;
 use super::{Decoded, InputFile, Piece, SourceSpec, contract_schema, even_batch_rows, path_columns};
 use crate::batches::{buffers, divide};
 use crate::connector::{self, DataFile};
@@ -49,6 +50,8 @@ pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMet
         return Ok(None);
     }
     let files = match spec.location.format {
+        Format::FixedWidth(_) | Format::Spreadsheet(_) => return Ok(None),
+        _ if spec.location.is_shaped() => return Ok(None),
         Format::Parquet { .. } => connector::list_files(spec)?,
         Format::Delta => match delta::list_files(spec)? {
             Some(files) => files,
@@ -89,7 +92,11 @@ impl<'a> Columns<'a> {
         if *expected != fields.schema {
             return Err(self.spec.bad_input(&file.name, format!("has different columns than `{name}`")));
         }
-        if self.spec.needs(&constants) { Layout::new(&fields, columns, &constants).map(Some) } else { Ok(None) }
+        if self.spec.needs(&constants) {
+            Layout::new(&fields, columns, &constants).map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
+        } else {
+            Ok(None)
+        }
     }
 
     /// The schema of the source and its drift.
@@ -216,7 +223,7 @@ impl TypedFile {
     fn decode(&self, read: RecordBatch, first: u64) -> Result<Decoded, EngineError> {
         let records = read.num_rows() as u64;
         let (batch, failures) = self.layout.apply(&read)?;
-        let raw = TypedRecords { batch: read, first };
+        let raw = TypedRecords { batch: read, first, of_file: self.layout.of_file.clone() };
         let chunk = Chunk { source: Arc::clone(&self.source), file: Arc::clone(&self.shown), raw: Box::new(raw) };
         Ok(Decoded { rows: Rows::from_chunk(batch, chunk), failures, malformed: Vec::new(), records })
     }
@@ -268,6 +275,7 @@ impl Piece for TypedPiece {
 struct TypedRecords {
     batch: RecordBatch,
     first: u64,
+    of_file: Vec<RawCell>,
 }
 
 impl RawRecords for TypedRecords {
@@ -278,7 +286,7 @@ impl RawRecords for TypedRecords {
             let text = column.is_valid(row).then(|| ArrayFormatter::try_new(column, &options).ok().map(|f| f.value(row).to_string()));
             RawCell { column: field.name().clone(), text: text.flatten(), json: false }
         };
-        schema.fields().iter().zip(self.batch.columns()).map(cell).collect()
+        schema.fields().iter().zip(self.batch.columns()).map(cell).chain(self.of_file.iter().cloned()).collect()
     }
 
     fn number(&self, row: usize) -> u64 {

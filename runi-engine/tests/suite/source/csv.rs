@@ -183,7 +183,7 @@ fn malformed_records_do_not_affect_other_records() {
             [
                 (2, 3, "3", "has 1 cell, expected 2"),
                 (3, 4, "4,5,6", "has 3 cells, expected 2"),
-                (4, 5, "\u{FFFD},7", "is not UTF-8"),
+                (4, 5, "\u{FFFD},7", "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"),
                 (5, 6, "8,\0", "contains a NUL byte"),
                 (6, 7, "9,\"open", "has an unclosed quote"),
             ]
@@ -340,8 +340,8 @@ fn files_of_another_format_are_recognized() {
     };
     let json = || Format::Json { compression: Compression::Auto };
     for (content, parts) in [
-        (with_mark.as_slice(), ["is UTF-16", "iconv -f UTF-16 -t UTF-8"]),
-        (&utf_16, ["is UTF-16", "iconv -f UTF-16LE -t UTF-8"]),
+        (with_mark.as_slice(), ["is UTF-16", "`encoding=\"utf-16\"`"]),
+        (&utf_16, ["is UTF-16", "`encoding=\"utf-16le\"`"]),
         (&packed, ["is packed with gzip", "`compression=gzip`"]),
         (b"PAR1\x15\x04\x15 \n", ["is a Parquet file", "`type=parquet`"]),
         (b"ARROW1\0\0\n", ["is an Arrow file", "`type=arrow`"]),
@@ -351,7 +351,7 @@ fn files_of_another_format_are_recognized() {
         fails("x.jsonl", json(), content, &parts);
     }
     fails("x.csv", Format::Csv(Csv::default()), b"{\"a\":1}\n", &["contains JSON", "`type=json`"]);
-    fails("x.csv", Format::Csv(Csv::default()), b"a,b\xE9\n", &["header that is not UTF-8", "iconv"]);
+    fails("x.csv", Format::Csv(Csv::default()), b"a,b\xE9\n", &["header that is not UTF-8", "`encoding="]);
     for text in ["a,b\n1,x\n2,y\n3,z\n", "a\n1\n"] {
         fails("x.csv.gz", Format::Csv(Csv::default()), text.as_bytes(), &["is not valid gzip", "`compression=none`"]);
     }

@@ -79,7 +79,7 @@ fn malformed_lines_keep_their_text() {
                 (2, 2, "{\"a\":2", "is not valid JSON: expected `,` or `}` at the end"),
                 (3, 3, "[3]", "is JSON, but not an object"),
                 (4, 5, "\"x\"", "is JSON, but not an object"),
-                (5, 6, "{\"a\":\"\u{FFFD}\"}", "is not UTF-8"),
+                (5, 6, "{\"a\":\"\u{FFFD}\"}", "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"),
                 (6, 7, "{\"a\":4} {}", "is not valid JSON: expected the end of the line at byte 9, found `{`"),
                 (7, 8, "  ", "is blank"),
             ]
@@ -149,8 +149,7 @@ fn without_a_contract_types_come_from_the_values() {
     let all = read(home.path(), &json_at("x.jsonl"), None, ReadOptions::default());
     assert_eq!(all.rows, [some(&["1.0", "x", "∅", "∅"]), some(&["1.5", "[1]", "∅", "true"])]);
     std::fs::write(home.path().join("x.jsonl"), "[{\"a\":1},\n{\"a\":2}]\n").unwrap();
-    let failed = try_read(home.path(), &json_at("x.jsonl"), None, ReadOptions::default()).unwrap_err();
-    assert!(failed.contains("is a JSON array"), "{failed}");
+    assert_eq!(read(home.path(), &json_at("x.jsonl"), None, ReadOptions::default()).rows, [some(&["1"]), some(&["2"])]);
 }
 
 #[test]

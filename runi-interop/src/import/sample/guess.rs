@@ -44,7 +44,7 @@ pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Import
         let column = unique.iter().find(|name| looks_like_key(name)).or_else(|| unique.first().filter(|name| Some(**name) == first));
         contract.keys.extend(column.map(|name| key(vec![(*name).to_owned()], true)));
     }
-    Imported { contracts: vec![contract], losses: sample.losses, notes, nulls }
+    Imported { contracts: vec![contract], losses: sample.losses, notes, nulls, arguments: Vec::new() }
 }
 
 /// The words that mean null in a CSV file.

@@ -1,11 +1,12 @@
-//! Reads samples in JSON, with one object per line.
+//! Reads samples in JSON, with one object per line. The engine converts arrays and documents to such lines.
 
 use super::shape::Shape;
 use super::{Column, Sample, limit_memory};
 use crate::error::ImportError;
 use crate::import::MAX_FIELDS;
 use runi_engine::error::EngineError;
-use runi_engine::source::decompressed;
+use runi_engine::source::converted;
+use runi_model::ir::Shape as FileShape;
 use runi_model::types::DataType;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -30,8 +31,8 @@ pub(super) struct JsonTypes {
 }
 
 /// Reads a file line by line.
-pub(super) fn read(path: &Path, limit: u64) -> Result<Sample, ImportError> {
-    let mut lines = BufReader::with_capacity(1 << 20, decompressed(path)?);
+pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample, ImportError> {
+    let mut lines = BufReader::with_capacity(1 << 20, converted(path, shape)?);
     let mut sample = Sample { is_json: true, ..Sample::default() };
     let mut positions: HashMap<String, usize> = HashMap::new();
     let mut nested_keys = MAX_FIELDS;
@@ -57,7 +58,7 @@ pub(super) fn read(path: &Path, limit: u64) -> Result<Sample, ImportError> {
             sample.is_partial = true;
             break;
         }
-        match serde_json::from_slice::<Value>(&line) {
+        match serde_json::from_slice::<Value>(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&line)) {
             Ok(Value::Object(object)) => {
                 sample.rows += 1;
                 for (key, value) in object {
@@ -92,6 +93,10 @@ pub(super) fn read(path: &Path, limit: u64) -> Result<Sample, ImportError> {
 
 /// Errors in compressed data belong to the file, all others to the system.
 fn read_error(path: &Path, error: std::io::Error) -> ImportError {
+    let error = match error.downcast::<EngineError>() {
+        Ok(error) => return error.into(),
+        Err(error) => error,
+    };
     match error.kind() {
         std::io::ErrorKind::InvalidData => ImportError::unreadable(FORMAT, format!("the file {error}"), None),
         _ => EngineError::io("read", path)(error).into(),
@@ -104,7 +109,6 @@ fn check_first_line(line: &[u8]) -> Result<(), ImportError> {
     match line.trim_ascii() {
         [0x1f, 0x8b, ..] => invalid("the file is compressed, but its name does not end with `.gz`"),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => invalid("the file is compressed, but its name does not end with `.zst`"),
-        [b'[', ..] => invalid("the file is a JSON array; expected one object per line"),
         _ => Ok(()),
     }
 }

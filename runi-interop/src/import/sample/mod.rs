@@ -4,6 +4,7 @@
 //! size. The guessed contract accepts every row that was read. Beyond that, guesses are careful: digits with leading zeros stay text, a
 //! single value of another type makes the whole column text, few rows prove nothing, and ranges and personal data are only suggested.
 
+mod detect;
 mod guess;
 mod json;
 mod profile;
@@ -16,16 +17,16 @@ use crate::loss::{Imported, Loss};
 use crate::names;
 use ::arrow::array::{Array, ArrayRef, AsArray};
 use ::arrow::util::display::{ArrayFormatter, FormatOptions};
+use detect::{Detected, Rewrite};
 use profile::Profile;
 use runi_engine::connector::Connectors;
 use runi_engine::error::EngineError;
-use runi_engine::source::{Decoded, ReadOptions, SourceSpec, decompressed};
+use runi_engine::source::{Decoded, ReadOptions, SourceSpec};
 use runi_engine::sql::types::from_arrow;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
-use runi_model::ir::{self, Csv, Location};
+use runi_model::ir::Notation;
 use runi_model::types::DataType;
 use std::fmt::Write as _;
-use std::io::Read as _;
 use std::path::Path;
 
 /// The statistics of one column.
@@ -63,41 +64,32 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
         return Err(ImportError::unreadable(format.name(), "samples are read from files, not from standard input", None));
     };
     let limit = input.options.rows.unwrap_or(u64::MAX);
-    let sample = match format {
-        Format::Json => json::read(path, limit)?,
-        _ => read_with_engine(format, path, limit)?,
+    let full = path.canonicalize().map_err(EngineError::io("read", path))?;
+    let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
+    let mut sample = match format {
+        Format::Json => json::read(path, &detected.location.shape, limit)?,
+        _ => read_with_engine(format, &full, &detected, limit)?,
     };
+    let arguments = detect::arguments(&detected.location);
+    sample.remarks.extend((!arguments.is_empty()).then(|| format!("write `{}` in the source", arguments.join(", "))));
+    sample.remarks.extend(detected.remarks);
     let stem = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let stem = stem.split('.').find(|part| !part.is_empty()).unwrap_or("sample");
-    select_contracts(format.name(), guess::guess(sample, &names::contract_name(stem), input), input.options)
+    select_contracts(format.name(), Imported { arguments, ..guess::guess(sample, &names::contract_name(stem), input) }, input.options)
 }
 
 /// Reads a sample with the readers of the engine.
-fn read_with_engine(format: Format, path: &Path, limit: u64) -> Result<Sample, ImportError> {
-    let full = path.canonicalize().map_err(EngineError::io("read", path))?;
-    let mut sample = Sample::default();
-    let file = full.to_string_lossy().into_owned();
-    let location = match format {
-        Format::Parquet => Location::new(file, ir::Format::parquet()),
-        Format::Arrow => Location::new(file, ir::Format::Arrow),
-        _ => {
-            let delimiter = guess_delimiter(&full);
-            if delimiter != b',' {
-                sample.remarks.push(format!("cells are separated by `{}`; set `delimiter=` in the source", delimiter.escape_ascii()));
-            }
-            Location::new(file, ir::Format::Csv(Csv { delimiter, ..Csv::default() }))
-        }
-    };
-    let has_schema = format != Format::Csv;
+fn read_with_engine(format: Format, full: &Path, detected: &Detected, limit: u64) -> Result<Sample, ImportError> {
+    let (mut sample, location) = (Sample::default(), &detected.location);
+    let has_schema = matches!(format, Format::Parquet | Format::Arrow);
     if has_schema {
-        let (declared, losses) = arrow::read_schema(format, &full)?;
+        let (declared, losses) = arrow::read_schema(format, full)?;
         sample.declared = Some(declared);
         sample.losses = losses;
     }
     let contract = sample.declared.as_ref().map(without_rules);
-    let root = full.parent().unwrap_or(&full);
-    let spec =
-        SourceSpec { name: "sample", location: &location, contract: contract.as_ref(), root, read_before: None, needed: &[], key: None };
+    let root = full.parent().unwrap_or(full);
+    let spec = SourceSpec { name: "sample", location, contract: contract.as_ref(), root, read_before: None, needed: &[], key: None };
     let source = Connectors::default().read(&spec, &ReadOptions::default())?;
     if source.schema.fields().len() > MAX_FIELDS {
         return Err(ImportError::too_large(format.name(), format!("the file has more than {MAX_FIELDS} columns")));
@@ -119,8 +111,8 @@ fn read_with_engine(format: Format, path: &Path, limit: u64) -> Result<Sample, I
             sample.malformed += malformed.len() as u64;
             let left = usize::try_from(limit - sample.rows).unwrap_or(usize::MAX);
             let take = rows.len().min(left);
-            for (column, array) in sample.columns.iter_mut().zip(rows.batch.columns()) {
-                add_values(column, &array.slice(0, take))?;
+            for (at, (column, array)) in sample.columns.iter_mut().zip(rows.batch.columns()).enumerate() {
+                add_values(column, &array.slice(0, take), detected.rewrites.get(at).copied().flatten(), &location.shape.notation)?;
             }
             limit_memory(&mut sample.columns);
             sample.rows += take as u64;
@@ -155,27 +147,7 @@ fn without_rules(contract: &Contract) -> Contract {
     bare
 }
 
-/// The character that separates the cells of the first line.
-fn guess_delimiter(path: &Path) -> u8 {
-    let mut head = Vec::new();
-    // If the file cannot be read, the reader reports that later.
-    if let Ok(file) = decompressed(path) {
-        let _ = file.take(64 << 10).read_to_end(&mut head);
-    }
-    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // The comma wins a tie, since `max_by_key` returns the last maximum.
-    let mut counts = [(b'|', 0_usize), (b'\t', 0), (b';', 0), (b',', 0)];
-    let mut quoted = false;
-    for byte in line {
-        quoted ^= *byte == b'"';
-        if let Some((_, count)) = counts.iter_mut().find(|(delimiter, _)| delimiter == byte && !quoted) {
-            *count += 1;
-        }
-    }
-    counts.into_iter().max_by_key(|(_, count)| *count).map_or(b',', |(delimiter, _)| delimiter)
-}
-
-fn add_values(column: &mut Column, array: &ArrayRef) -> Result<(), ImportError> {
+fn add_values(column: &mut Column, array: &ArrayRef, rewrite: Option<Rewrite>, notation: &Notation) -> Result<(), ImportError> {
     column.present += (array.len() - array.logical_null_count()) as u64;
     let has_no_profile =
         matches!(column.declared, Some(DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Binary | DataType::Null));
@@ -183,7 +155,10 @@ fn add_values(column: &mut Column, array: &ArrayRef) -> Result<(), ImportError> 
         return Ok(());
     }
     if let Some(texts) = array.as_string_view_opt() {
-        texts.iter().flatten().for_each(|text| column.profile.add(text));
+        texts
+            .iter()
+            .flatten()
+            .for_each(|text| column.profile.add(rewrite.and_then(|rewrite| rewrite(notation, text)).as_deref().unwrap_or(text)));
         return Ok(());
     }
     let options = FormatOptions::default();

@@ -135,7 +135,7 @@ fn invalid_samples_have_a_code() {
     let cases: [(&str, &[u8], Format, &str); 9] = [
         ("a.csv", b"", Format::Csv, "E1001"),
         ("b.csv", b"a,a\n1,2\n", Format::Csv, "E0803"),
-        ("c.csv", b"\xff\xfe\n\x00", Format::Csv, "E0803"),
+        ("c.csv", b"\xff\xfe\0\0\n\0\0\0", Format::Csv, "E0803"),
         ("d.jsonl", b"", Format::Json, "E1001"),
         ("e.jsonl", b"[1, 2]\n", Format::Json, "E1001"),
         ("f.jsonl", b"\x1f\x8b\x08", Format::Json, "E1001"),

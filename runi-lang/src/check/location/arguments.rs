@@ -25,7 +25,7 @@ pub(super) struct Arguments<'r, 'a> {
 }
 
 impl Arguments<'_, '_> {
-    fn report(&mut self, place: Place, message: String, help: &str) {
+    pub(super) fn report(&mut self, place: Place, message: String, help: &str) {
         self.ctx.emit(connector_argument(place, message, help));
         self.is_valid = false;
     }
@@ -57,13 +57,11 @@ impl Arguments<'_, '_> {
                 let delimiter = self.character("delimiter", b',');
                 let quote = self.character("quote", b'"');
                 let header = self.boolean("header", true);
-                let nulls = self
-                    .values
-                    .get("nulls")
-                    .map_or_else(|| vec![String::new()], |value| value.text.split('|').map(str::to_owned).collect());
-                let csv = Csv { delimiter, header, quote, nulls, compression: self.compression(&path) };
+                let csv = Csv { delimiter, header, quote, nulls: self.nulls(), compression: self.compression(&path) };
                 Some(Location::new(path, Format::Csv(csv)))
             }
+            "fixed_width" => self.fixed_width(),
+            "spreadsheet" => self.spreadsheet(),
             "json" => {
                 let path = self.path()?;
                 let compression = self.compression(&path);
@@ -88,7 +86,7 @@ impl Arguments<'_, '_> {
         }
     }
 
-    fn path(&mut self) -> Option<String> {
+    pub(super) fn path(&mut self) -> Option<String> {
         let Some(value) = self.values.get("path").cloned() else {
             self.report_missing("path", "name the file: `path=\"data/….csv\"`");
             return None;
@@ -235,6 +233,10 @@ impl Arguments<'_, '_> {
         None
     }
 
+    pub(super) fn nulls(&self) -> Vec<String> {
+        self.values.get("nulls").map_or_else(|| vec![String::new()], |value| value.text.split('|').map(str::to_owned).collect())
+    }
+
     fn character(&mut self, key: &str, default: u8) -> u8 {
         let Some(value) = self.values.get(key).cloned() else { return default };
         match value.text.as_str() {
@@ -260,7 +262,7 @@ impl Arguments<'_, '_> {
     }
 
     /// A value that the extension of the path also means becomes `Auto`, so that writing it down changes nothing.
-    fn compression(&mut self, path: &str) -> Compression {
+    pub(super) fn compression(&mut self, path: &str) -> Compression {
         let Some(value) = self.values.get("compression").cloned() else { return Compression::Auto };
         let Some(compression) = Compression::parse(&value.text) else {
             let message = format!("unknown compression `{}`", value.text);
@@ -375,6 +377,7 @@ impl Arguments<'_, '_> {
         };
         known.extend((self.kind == EndpointKind::Sink && ty == "delta").then_some("deletion_vectors"));
         known.extend(ConnectorType::find(&ty).into_iter().flat_map(|ty| ty.arguments).map(|(name, _)| name));
+        known.extend(super::shapes::names(self.kind, &ty));
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
         let unknown: Vec<(String, Place)> = self
             .values
@@ -383,8 +386,11 @@ impl Arguments<'_, '_> {
             .map(|(key, value)| (key.clone(), value.place.clone()))
             .collect();
         for (key, place) in unknown {
-            let help = match nearest(&key, &names) {
+            let help = match super::shapes::own_name(&key).filter(|own| known.contains(own)).or_else(|| nearest(&key, &names)) {
                 Some(near) => format!("did you mean `{near}=`?"),
+                None if super::shapes::names(EndpointKind::Source, &ty).contains(&key.as_str()) => {
+                    "only a source has it; remove it".to_owned()
+                }
                 None => format!("`{ty}` takes {}", names.join(", ")),
             };
             self.report(place, format!("`{ty}` has no argument `{key}=`"), &help);

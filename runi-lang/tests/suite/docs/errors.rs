@@ -19,7 +19,9 @@ const WITHOUT_EXAMPLES: &[(&str, &str)] = &[
 /// Whether a check never reports the code, but only a run, a comparison of two versions, an import, an artifact, or a cluster.
 fn is_run_time(code: &str) -> bool {
     let is_of_compiler = code.starts_with("E131") || code == diagnostics::cluster::IDLE_EXECUTORS.id;
-    !is_of_compiler && code.get(1..3).is_some_and(|group| ["08", "09", "10", "11", "12", "13", "14", "15", "16", "17"].contains(&group))
+    code.starts_with("E21")
+        || !is_of_compiler
+            && code.get(1..3).is_some_and(|group| ["08", "09", "10", "11", "12", "13", "14", "15", "16", "17"].contains(&group))
 }
 
 fn part<'s>(page: &'s [Section], title: &str) -> Option<&'s Section> {

@@ -1,0 +1,183 @@
+//! Writes each record of a JSON document on a line of its own, in constant memory.
+//!
+//! Only the arrays and objects on the way to the root are parsed. In all other values, brackets and quotes are only counted: the reader of
+//! JSON lines checks each record later, in parallel.
+
+/// The deepest nesting on the way to the root.
+const MAX_DEPTH: usize = 128;
+
+/// Longer keys are not on the way to the root.
+const MAX_KEY: usize = 4096;
+
+pub(super) struct Items {
+    root: Vec<String>,
+    /// The open arrays and objects on the way to the root.
+    open: Vec<Open>,
+    state: State,
+    /// The current key, with its quotes.
+    key: Vec<u8>,
+    has_root: bool,
+    has_values: bool,
+    /// The number of bytes and of line ends so far.
+    offset: u64,
+    lines: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Open {
+    is_array: bool,
+    /// The number of keys of the root that lead here.
+    level: usize,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    /// Before a value, to which `level` keys of the root lead. `None` if it is not on the way.
+    Value {
+        level: Option<usize>,
+        may_close: bool,
+    },
+    BeforeKey {
+        may_close: bool,
+    },
+    Key {
+        is_escaped: bool,
+    },
+    Colon,
+    AfterValue,
+    Inside(Inside),
+}
+
+/// The position in a record, or in a value that is left out.
+#[derive(Clone, Copy, Default)]
+struct Inside {
+    is_record: bool,
+    depth: u64,
+    in_text: bool,
+    is_escaped: bool,
+    after_space: bool,
+}
+
+/// Before a document. A file can have several.
+const START: State = State::Value { level: Some(0), may_close: false };
+
+impl Items {
+    pub(super) fn new(root: Vec<String>) -> Self {
+        Self { root, open: Vec::new(), state: START, key: Vec::new(), has_root: false, has_values: false, offset: 0, lines: 0 }
+    }
+
+    /// Converts the next bytes. The error continues the sentence after the name of the file.
+    pub(super) fn convert(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Result<(), String> {
+        let text = text.strip_prefix(b"\xEF\xBB\xBF").filter(|_| self.offset == 0).unwrap_or(text);
+        for byte in text {
+            self.offset += 1;
+            if let Err(why) = self.step(*byte, out) {
+                return Err(format!("is not valid JSON in line {}, at byte {}: {why}", self.lines + 1, self.offset));
+            }
+            self.lines += u64::from(*byte == b'\n');
+        }
+        match self.state {
+            _ if !is_last => Ok(()),
+            State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => Ok(()),
+            State::Value { .. } if self.open.is_empty() => {
+                Err(format!("has nothing at `{}`; correct `root=`, which `runi contract gen` finds for a file", self.root.join(".")))
+            }
+            _ => Err("is truncated: it ends in the middle of its JSON; get the whole file again".to_owned()),
+        }
+    }
+
+    fn step(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        let is_array = self.open.last().is_some_and(|open| open.is_array);
+        self.state = match (self.state, byte) {
+            (State::Inside(inside), _) => return self.inside(inside, byte, out),
+            (State::Key { is_escaped }, _) => {
+                if self.key.len() < MAX_KEY {
+                    self.key.push(byte);
+                }
+                if byte == b'"' && !is_escaped { State::Colon } else { State::Key { is_escaped: byte == b'\\' && !is_escaped } }
+            }
+            (state, b' ' | b'\t' | b'\r' | b'\n') => state,
+            (State::Value { may_close: true, .. }, b']') | (State::BeforeKey { may_close: true }, b'}') => self.close(),
+            (State::Value { .. }, b',' | b':' | b']' | b'}') => return Err("expected a value"),
+            (State::Value { level, .. }, _) => return self.begin(level, byte, out),
+            (State::BeforeKey { .. }, b'"') => {
+                self.key = vec![byte];
+                State::Key { is_escaped: false }
+            }
+            (State::BeforeKey { .. }, _) => return Err("expected a key in quotes"),
+            (State::Colon, b':') => {
+                let key = serde_json::from_slice::<String>(&self.key).ok();
+                let level = self.open.last().map(|open| open.level).filter(|level| self.root.get(*level) == key.as_ref());
+                State::Value { level: level.map(|level| level + 1), may_close: false }
+            }
+            (State::Colon, _) => return Err("expected `:`"),
+            (State::AfterValue, b',') if is_array => State::Value { level: self.open.last().map(|open| open.level), may_close: false },
+            (State::AfterValue, b',') => State::BeforeKey { may_close: false },
+            (State::AfterValue, _) if byte == if is_array { b']' } else { b'}' } => self.close(),
+            (State::AfterValue, _) => return Err(if is_array { "expected `,` or `]`" } else { "expected `,` or `}`" }),
+        };
+        Ok(())
+    }
+
+    fn after_value(&self) -> State {
+        if self.open.is_empty() { START } else { State::AfterValue }
+    }
+
+    fn close(&mut self) -> State {
+        self.open.pop();
+        self.after_value()
+    }
+
+    /// Starts a value with its first byte.
+    fn begin(&mut self, level: Option<usize>, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        if self.open.is_empty() && !matches!(byte, b'[' | b'{') {
+            return Err("expected an array or an object");
+        }
+        let is_root = level == Some(self.root.len());
+        let is_item = is_root && self.open.last().is_some_and(|open| open.is_array);
+        self.has_root |= is_root;
+        // An empty list of pages does not show that the root is wrong.
+        self.has_values |= byte != b'[';
+        match (level, byte) {
+            (Some(_), b'[' | b'{') if self.open.len() >= MAX_DEPTH => return Err("it is nested too deeply"),
+            (Some(level), b'[') if !is_item => {
+                self.open.push(Open { is_array: true, level });
+                self.state = State::Value { level: Some(level), may_close: true };
+            }
+            (Some(level), b'{') if !is_root => {
+                self.open.push(Open { is_array: false, level });
+                self.state = State::BeforeKey { may_close: true };
+            }
+            // Many programs write `null` for a list without items.
+            _ => return self.inside(Inside { is_record: is_item || is_root && byte != b'n', ..Inside::default() }, byte, out),
+        }
+        Ok(())
+    }
+
+    fn inside(&mut self, mut inside: Inside, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        let is_space = !inside.in_text && matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+        // Only the next byte shows the end of a number or a word.
+        if !inside.in_text && inside.depth == 0 && (is_space || matches!(byte, b',' | b']' | b'}')) {
+            out.extend(inside.is_record.then_some(b'\n'));
+            self.state = self.after_value();
+            return self.step(byte, out);
+        }
+        match (inside.in_text, byte) {
+            (true, b'\n') => return Err("a text has no closing quote"),
+            (true, _) if inside.is_escaped => inside.is_escaped = false,
+            (true, b'\\') => inside.is_escaped = true,
+            (_, b'"') => inside.in_text = !inside.in_text,
+            (false, b'[' | b'{') => inside.depth += 1,
+            (false, b']' | b'}') => inside.depth -= 1,
+            _ => {}
+        }
+        let is_end = !inside.in_text && inside.depth == 0 && matches!(byte, b'"' | b']' | b'}');
+        if inside.is_record && !(is_space && inside.after_space) {
+            out.push(if is_space { b' ' } else { byte });
+            out.extend(is_end.then_some(b'\n'));
+        }
+        inside.after_space = is_space;
+        self.state = if is_end { self.after_value() } else { State::Inside(inside) };
+        Ok(())
+    }
+}

@@ -1,0 +1,261 @@
+//! Opens a workbook by its content, and reads the cells of a sheet row by row.
+
+use super::value::{NO_VALUE, Value};
+use super::{LONG_ROW, MAX_ROW, Problem, ods};
+use bytes::Bytes;
+use calamine::{Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError};
+use memchr::memmem;
+use runi_model::ir::SHEET_COLUMNS;
+use std::collections::HashMap;
+use std::io::{Cursor, Read};
+use zip::ZipArchive;
+
+/// The most rows that a sheet can have: those of the largest sheets of LibreOffice.
+const SHEET_ROWS: u32 = 1 << 24;
+
+pub(super) type Archive = ZipArchive<Cursor<Bytes>>;
+
+/// Gets the cells of a row that have a value. Returns whether it wants more rows.
+pub(super) type EachRow<'a> = &'a mut dyn FnMut(u32, &[SheetCell]) -> Result<bool, Problem>;
+
+#[derive(Debug, Clone)]
+pub(super) struct SheetCell {
+    pub(super) column: u32,
+    pub(super) value: Value,
+    /// The end of the merged area that the cell starts, or its own position.
+    pub(super) last_row: u32,
+    pub(super) last_column: u32,
+}
+
+pub(super) enum Workbook {
+    Xlsx(Box<Xlsx<Cursor<Bytes>>>, Survey),
+    Xls(Box<Xls<Cursor<Bytes>>>),
+    Ods(Archive),
+}
+
+/// What the parts of an archive contain.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Survey {
+    has_merged_cells: bool,
+    /// Whether the workbook asks to be calculated when it is opened. XlsxWriter then stores 0 for each formula.
+    is_not_calculated: bool,
+    is_encrypted: bool,
+}
+
+impl Workbook {
+    pub(super) fn open(bytes: Bytes) -> Result<Self, Problem> {
+        if bytes.starts_with(b"\xD0\xCF\x11\xE0") {
+            return Self::open_compound(bytes);
+        }
+        if !bytes.starts_with(b"PK") {
+            return Err(Problem::Foreign(match bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes).trim_ascii_start().first() {
+                None => "is empty; get the whole workbook again",
+                Some(b'<') => "is HTML or XML, and not a workbook; open it, and save it as `.xlsx`",
+                Some(_) => "is not a workbook; if it is text, read it with `type=csv`",
+            }));
+        }
+        let mut archive = ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| Problem::Damaged)?;
+        let survey = survey(&mut archive, bytes.len() as u64)?;
+        let has = |part: &str| archive.index_for_name(part).is_some();
+        match () {
+            () if survey.is_encrypted => Err(Problem::Password),
+            () if has("content.xml") => Ok(Self::Ods(archive)),
+            () if has("xl/workbook.bin") => Err(Problem::Foreign("is a binary workbook; open it, and save it as `.xlsx`")),
+            () if !has("[Content_Types].xml") => Err(Problem::Foreign("is a ZIP archive, and not a workbook; unpack it with `unzip`")),
+            () => Ok(Self::Xlsx(Box::new(Xlsx::new(Cursor::new(bytes)).map_err(|_| Problem::Damaged)?), survey)),
+        }
+    }
+
+    /// The container of `.xls`, and of an encrypted `.xlsx`.
+    fn open_compound(bytes: Bytes) -> Result<Self, Problem> {
+        let mut options = XlsOptions::default();
+        options.max_cells = 10_000_000;
+        match Xls::new_with_options(Cursor::new(bytes.clone()), options) {
+            Ok(workbook) => Ok(Self::Xls(Box::new(workbook))),
+            Err(XlsError::Password) => Err(Problem::Password),
+            Err(XlsError::CellLimitExceeded { .. }) => Err(Problem::TooLarge("its sheets span more than 10 million cells")),
+            Err(_) if matches!(Xlsx::new(Cursor::new(bytes)), Err(XlsxError::Password)) => Err(Problem::Password),
+            Err(_) => Err(Problem::Damaged),
+        }
+    }
+
+    pub(super) fn is_1904(&self) -> bool {
+        match self {
+            Self::Xlsx(workbook, _) => workbook.has_1904_epoch(),
+            Self::Xls(workbook) => workbook.has_1904_epoch(),
+            Self::Ods(_) => false,
+        }
+    }
+
+    /// The names of the sheets with cells, and whether they are visible.
+    fn sheets(&mut self) -> Result<Vec<(String, bool)>, Problem> {
+        let sheets = match self {
+            Self::Xlsx(workbook, _) => workbook.sheets_metadata(),
+            Self::Xls(workbook) => workbook.sheets_metadata(),
+            Self::Ods(archive) => return ods::sheets(archive),
+        };
+        let with_cells = sheets.iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
+        Ok(with_cells.map(|sheet| (sheet.name.clone(), sheet.visible == SheetVisible::Visible)).collect())
+    }
+
+    pub(super) fn visible_sheets(&mut self) -> Result<Vec<String>, Problem> {
+        Ok(self.sheets()?.into_iter().filter_map(|(name, is_visible)| is_visible.then_some(name)).collect())
+    }
+
+    /// Without a name, it reads the first visible sheet.
+    pub(super) fn rows(&mut self, name: Option<&str>, each: EachRow<'_>) -> Result<(), Problem> {
+        let sheets = self.sheets()?;
+        let is_wanted =
+            |(own, is_visible): &&(String, bool)| name.map_or(*is_visible, |name| name.trim().to_lowercase() == own.trim().to_lowercase());
+        let Some((name, _)) = sheets.iter().find(|(own, _)| Some(own.as_str()) == name).or_else(|| sheets.iter().find(is_wanted)) else {
+            return Err(Problem::NoSheet(sheets.into_iter().map(|(name, _)| name).collect()));
+        };
+        let mut rows = Rows { each, number: 0, cells: Vec::new(), size: 0 };
+        let has_ended = match self {
+            Self::Xlsx(workbook, survey) => xlsx_cells(workbook, *survey, name, &mut rows)?,
+            Self::Xls(workbook) => xls_cells(workbook, name, &mut rows)?,
+            Self::Ods(archive) => ods::cells(archive, name, &mut rows)?,
+        };
+        if has_ended { rows.flush().map(drop) } else { Ok(()) }
+    }
+}
+
+/// Unpacks all parts once and keeps nothing, because the sizes that an archive states may be wrong.
+fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
+    const STEP: u64 = 1 << 18;
+    /// Longer than the words that are searched, which may cross the end of a step.
+    const OVERLAP: usize = 32;
+    let (mut survey, mut total) = (Survey::default(), 0);
+    for at in 0..archive.len() {
+        if archive.by_index_raw(at).is_ok_and(|part| part.encrypted()) {
+            return Err(Problem::Password);
+        }
+        let mut part = archive.by_index(at).map_err(|_| Problem::Damaged)?;
+        let name = String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase();
+        let (mut bytes, mut size) = (Vec::new(), 0);
+        loop {
+            let read = part.by_ref().take(STEP).read_to_end(&mut bytes).map_err(|_| Problem::Damaged)? as u64;
+            (total, size) = (total + read, size + read);
+            if total > (32 << 20) + 100 * stored {
+                return Err(Problem::TooLarge("it unpacks to more than 100 times its size"));
+            }
+            if size > 512 << 20 && (name.ends_with("sharedstrings.xml") || name.ends_with("styles.xml")) {
+                return Err(Problem::TooLarge("its texts or its styles have more than 512 MiB"));
+            }
+            let has = |word: &str| memmem::find(&bytes, word.as_bytes()).is_some();
+            survey.has_merged_cells |= has("mergeCell");
+            survey.is_not_calculated |= name.ends_with("workbook.xml") && has("fullCalcOnLoad=\"1\"");
+            survey.is_encrypted |= name == "meta-inf/manifest.xml" && has("encryption-data");
+            if read < STEP {
+                break;
+            }
+            bytes.drain(..bytes.len() - OVERLAP);
+        }
+    }
+    Ok(survey)
+}
+
+/// Collects the cells of a sheet to rows.
+pub(super) struct Rows<'a> {
+    each: EachRow<'a>,
+    number: u32,
+    cells: Vec<SheetCell>,
+    size: usize,
+}
+
+impl Rows<'_> {
+    /// Adds the next cell. Returns whether more are wanted.
+    pub(super) fn push(&mut self, row: u32, cell: SheetCell) -> Result<bool, Problem> {
+        if row >= SHEET_ROWS || cell.column.max(cell.last_column) >= SHEET_COLUMNS {
+            return Err(Problem::TooLarge("a cell is beyond column XFD or row 16,777,216"));
+        }
+        if row < self.number {
+            return Err(Problem::Damaged);
+        }
+        if row > self.number && !self.flush()? {
+            return Ok(false);
+        }
+        self.number = row;
+        self.size += cell.value.size();
+        self.cells.push(cell);
+        if self.size > MAX_ROW { Err(LONG_ROW) } else { Ok(true) }
+    }
+
+    fn flush(&mut self) -> Result<bool, Problem> {
+        let goes_on = self.cells.is_empty() || (self.each)(self.number, &self.cells)?;
+        self.cells.clear();
+        self.size = 0;
+        Ok(goes_on)
+    }
+}
+
+/// The ends of the merged areas, by their first cells.
+struct Areas(HashMap<(u32, u32), (u32, u32)>);
+
+impl Areas {
+    fn new(areas: Vec<Dimensions>) -> Self {
+        Self(areas.into_iter().map(|area| (area.start, area.end)).collect())
+    }
+
+    fn cell(&self, position: (u32, u32), value: Value) -> SheetCell {
+        let (last_row, last_column) = self.0.get(&position).copied().unwrap_or(position);
+        SheetCell { column: position.1, value, last_row, last_column }
+    }
+}
+
+fn value(data: Data) -> Option<Value> {
+    Some(match data {
+        Data::String(text) if text.is_empty() => return None,
+        Data::String(text) | Data::DurationIso(text) => Value::Text(text),
+        Data::Int(number) => Value::Number(number as f64),
+        Data::Float(number) => Value::Number(number),
+        Data::Bool(value) => Value::Boolean(value),
+        Data::DateTime(days) if days.is_duration() => Value::Duration(days.as_f64()),
+        Data::DateTime(days) => Value::Serial(days.as_f64()),
+        Data::DateTimeIso(text) => Value::Iso(text),
+        Data::Error(error) => Value::Error(error.to_string()),
+        Data::Empty => return None,
+    })
+}
+
+/// Returns whether all cells were wanted.
+fn xlsx_cells(workbook: &mut Xlsx<Cursor<Bytes>>, survey: Survey, name: &str, rows: &mut Rows<'_>) -> Result<bool, Problem> {
+    let areas = if survey.has_merged_cells { workbook.merge_cells_by_sheet_name(name).map_err(|_| Problem::Damaged)? } else { Vec::new() };
+    let (areas, mut cells) = (Areas::new(areas), workbook.worksheet_cells_reader(name).map_err(|_| Problem::Damaged)?);
+    while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(|_| Problem::Damaged)? {
+        let data = Data::from(cell.value);
+        let is_zero =
+            matches!(&data, Data::Float(number) if *number == 0.0) || matches!(&data, Data::DateTime(days) if days.as_f64() == 0.0);
+        let has_no_value = cell.formula.is_some() && (data == Data::Empty || is_zero && survey.is_not_calculated);
+        let value = if has_no_value { Some(Value::Error(NO_VALUE.to_owned())) } else { value(data) };
+        if let Some(value) = value
+            && !rows.push(cell.pos.0, areas.cell(cell.pos, value))?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns whether all cells were wanted.
+fn xls_cells(workbook: &mut Xls<Cursor<Bytes>>, name: &str, rows: &mut Rows<'_>) -> Result<bool, Problem> {
+    let areas = Areas::new(workbook.merge_cells_by_sheet_name(name).map_err(|_| Problem::Damaged)?);
+    let cells = workbook.worksheet_range(name).map_err(|_| Problem::Damaged)?;
+    let formulas = workbook.worksheet_formula(name).map_err(|_| Problem::Damaged)?;
+    let (top, left) = cells.start().unwrap_or_default();
+    let cells = || cells.used_cells().map(|(row, column, data)| ((top + row as u32, left + column as u32), data));
+    let formula = |position| formulas.get_value(position).filter(|formula| !formula.is_empty());
+    let is_empty = |data: &Data| matches!(data, Data::String(text) if text.is_empty());
+    // This format cannot leave the value out, so programs that do not calculate store the empty text for each formula.
+    let is_calculated = cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
+    for (position, data) in cells() {
+        let has_no_value = !is_calculated && is_empty(data) && formula(position).is_some_and(|formula| !formula.contains("\"\""));
+        let value = if has_no_value { Some(Value::Error(NO_VALUE.to_owned())) } else { value(data.clone()) };
+        if let Some(value) = value
+            && !rows.push(position.0, areas.cell(position, value))?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

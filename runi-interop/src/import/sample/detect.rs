@@ -1,0 +1,213 @@
+//! Finds the arguments with which a source reads a sample: its encoding, its delimiter, its root, its sheet, and its notation.
+
+use super::value::NULL_WORDS;
+use crate::error::ImportError;
+use crate::import::Format;
+use ::arrow::array::AsArray;
+use runi_engine::connector::Connectors;
+use runi_engine::source::shapes::{detect_text, notation};
+use runi_engine::source::{ReadOptions, SourceSpec, detect_sheet};
+use runi_model::diagnostics::quoted_list;
+use runi_model::ir::{self, CellRange, Csv, DateOrder, Location, Notation};
+use std::path::Path;
+
+pub(super) struct Detected {
+    pub(super) location: Location,
+    /// For each column, how its texts become those that the guess of types knows.
+    pub(super) rewrites: Vec<Option<Rewrite>>,
+    pub(super) remarks: Vec<String>,
+}
+
+pub(super) type Rewrite = fn(&Notation, &str) -> Option<String>;
+
+/// `path` is absolute.
+pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result<Detected, ImportError> {
+    let mut found =
+        Detected { location: Location::new(path.to_string_lossy(), ir::Format::json()), rewrites: Vec::new(), remarks: Vec::new() };
+    match format {
+        Format::Parquet => found.location.format = ir::Format::parquet(),
+        Format::Arrow => found.location.format = ir::Format::Arrow,
+        Format::Spreadsheet => {
+            let detected = detect_sheet(path, sheet)?;
+            if !detected.others.is_empty() {
+                found.remarks.push(format!(
+                    "the workbook also has {}; `runi contract gen --sheet` reads another sheet",
+                    quoted_list(&detected.others)
+                ));
+            }
+            found.location.format = ir::Format::Spreadsheet(detected.sheet);
+            found.add_notation(path)?;
+        }
+        _ => {
+            let text = detect_text(path)?;
+            found.location.shape.encoding = text.encoding.map(str::to_owned);
+            if text.encoding == Some("windows-1252") {
+                found.remarks.push("the text is not UTF-8, and its bytes do not tell its code page; check its accented letters".to_owned());
+            }
+            if format == Format::Json {
+                found.location.shape.root = root(&text.start, &found.location.path);
+            } else {
+                // Excel takes the delimiter from such a line.
+                let stated = text.start.strip_prefix(b"sep=").and_then(|rest| rest.first().copied());
+                found.location.shape.skip = stated.is_some().into();
+                found.location.format =
+                    ir::Format::Csv(Csv { delimiter: stated.unwrap_or_else(|| delimiter(&text.start)), ..Csv::default() });
+                found.add_notation(path)?;
+            }
+        }
+    }
+    Ok(found)
+}
+
+impl Detected {
+    /// Chooses the separators and the order of dates that the first batch of rows proves.
+    fn add_notation(&mut self, path: &Path) -> Result<(), ImportError> {
+        let (location, root) = (&self.location, path.parent().unwrap_or(path));
+        let spec = SourceSpec { name: "sample", location, contract: None, root, read_before: None, needed: &[], key: None };
+        let source = Connectors::default().read(&spec, &ReadOptions::default())?;
+        let Some(decoded) = source.reader.next()?.map(|mut piece| piece.next_batch()).transpose()?.flatten() else { return Ok(()) };
+        let texts = decoded.rows.batch.columns().iter().filter_map(|column| column.as_string_view_opt());
+        let columns: Vec<Vec<&str>> =
+            texts.map(|texts| texts.iter().flatten().filter(|text| !NULL_WORDS.contains(text)).collect()).collect();
+        let plain = location.notation();
+        let is_number = |notation: &Notation, text: &str| notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok());
+        let is_date = |notation: &Notation, text: &str| notation::timestamp(notation, text).is_some();
+        let fits = |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[&str]| {
+            !column.is_empty() && column.iter().all(|text| reads(notation, text))
+        };
+        // `1,234` fits both notations, so it proves neither.
+        let proves = |reads: &dyn Fn(&Notation, &str) -> bool, one: &Notation, other: &Notation| {
+            columns.iter().any(|column| fits(reads, one, column) && !fits(reads, other, column))
+        };
+        let [comma, point] =
+            [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation { decimal_comma, thousands: Some(c), ..plain.clone() });
+        let [dmy, mdy] = [DateOrder::Dmy, DateOrder::Mdy].map(|order| Notation { date_order: Some(order), ..plain.clone() });
+        let mut found = match (proves(&is_number, &comma, &point), proves(&is_number, &point, &comma)) {
+            (true, false) => comma,
+            (false, true) => point,
+            _ => plain.clone(),
+        };
+        let bare = Notation { thousands: None, ..found.clone() };
+        if !proves(&is_number, &found, &bare) {
+            found = bare;
+        }
+        found.date_order = match (proves(&is_date, &dmy, &mdy), proves(&is_date, &mdy, &dmy)) {
+            (true, false) => Some(DateOrder::Dmy),
+            (false, true) => Some(DateOrder::Mdy),
+            _ => None,
+        };
+        let is_open = |column: &Vec<&str>| {
+            fits(&is_date, &dmy, column) && column.iter().any(|text| notation::timestamp(&dmy, text) != notation::timestamp(&mdy, text))
+        };
+        if found.date_order.is_none() && columns.iter().any(is_open) {
+            let remark = "the rows do not show whether dates start with the day or the month, so they stay text; change their type to `date`, \
+                          and write `date_order=dmy` or `date_order=mdy` in the source";
+            self.remarks.push(remark.to_owned());
+        }
+        let rewrite = |column: &Vec<&str>| match () {
+            () if (found.decimal_comma || found.thousands.is_some()) && fits(&is_number, &found, column) => {
+                Some(notation::number as Rewrite)
+            }
+            () => fits(&is_date, &found, column).then_some(notation::timestamp as Rewrite),
+        };
+        self.rewrites = columns.iter().map(rewrite).collect();
+        self.location.shape.notation = found;
+        Ok(())
+    }
+}
+
+/// The character that separates the cells of the first line.
+fn delimiter(text: &[u8]) -> u8 {
+    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    // The comma wins a tie, since `max_by_key` returns the last maximum.
+    let mut counts = [(b'|', 0_usize), (b'\t', 0), (b';', 0), (b',', 0)];
+    let mut quoted = false;
+    for byte in line {
+        quoted ^= *byte == b'"';
+        if let Some((_, count)) = counts.iter_mut().find(|(delimiter, _)| delimiter == byte && !quoted) {
+            *count += 1;
+        }
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).map_or(b',', |(delimiter, _)| delimiter)
+}
+
+/// The root of the records in the start of a JSON file: the array of objects with the most bytes. `None` for JSON lines.
+fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
+    let text = text.trim_ascii();
+    let (line, rest) = text.split_at(text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len()));
+    let is_whole = serde_json::from_slice::<serde::de::IgnoredAny>(line).is_ok();
+    let is_named_lines = [".jsonl", ".ndjson"].iter().any(|ending| path.rsplit('/').next().is_some_and(|name| name.contains(ending)));
+    match text.first() {
+        Some(b'[') if !is_whole || rest.is_empty() => return Some(Vec::new()),
+        Some(b'{') if line.trim_ascii() == b"{" || !is_named_lines && (!is_whole || rest.is_empty()) => {}
+        _ => return None,
+    }
+    // The text may end in the middle, so no parser reads it. `keys` has an entry for each open bracket.
+    let (mut keys, mut last_text, mut at): (Vec<Option<String>>, _, _) = (Vec::new(), None, 0);
+    // The size and the keys of the largest array so far, and the start and the keys of the current one.
+    let (mut best, mut open) = ((0, Vec::new()), None::<(usize, Vec<String>)>);
+    while let Some(rest @ [byte, ..]) = text.get(at..) {
+        match byte {
+            b'"' => {
+                let mut texts = serde_json::Deserializer::from_slice(rest).into_iter::<String>();
+                let Some(Ok(read)) = texts.next() else { break };
+                (last_text, at) = (Some(read), at + texts.byte_offset() - 1);
+            }
+            b':' => keys.last_mut().into_iter().for_each(|key| *key = last_text.take()),
+            b'[' | b'{' => {
+                if *byte == b'[' && open.is_none() && rest.get(1..).is_some_and(|items| items.trim_ascii_start().starts_with(b"{")) {
+                    open = keys.iter().cloned().collect::<Option<Vec<_>>>().map(|path| (at, path));
+                }
+                keys.push(None);
+            }
+            b']' | b'}' => {
+                keys.pop();
+                if let Some((start, path)) = open.take_if(|(_, path)| path.len() == keys.len()) {
+                    best = best.max((at - start, path));
+                }
+                // Several objects follow each other, so these are the records.
+                if keys.is_empty() && at + 1 < text.len() {
+                    return Some(Vec::new());
+                }
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    let (_, path) = best.max(open.map(|(start, path)| (at - start, path)).unwrap_or_default());
+    (!path.is_empty() || !rest.is_empty()).then_some(path)
+}
+
+/// The arguments of a source for what was detected, such as `delimiter=";"`.
+pub(super) fn arguments(location: &Location) -> Vec<String> {
+    let (shape, mut all) = (&location.shape, Vec::new());
+    let mut text = |name: &str, value: &str| all.push(format!("{name}={}", serde_json::Value::from(value)));
+    match &location.format {
+        ir::Format::Csv(csv) if csv.delimiter != b',' => text("delimiter", &char::from(csv.delimiter).to_string()),
+        ir::Format::Spreadsheet(sheet) => {
+            sheet.name.iter().for_each(|name| text("sheet", name));
+            Some(sheet.range).iter().filter(|range| **range != CellRange::ALL).for_each(|range| text("range", &range.to_string()));
+        }
+        _ => {}
+    }
+    shape.encoding.iter().for_each(|encoding| text("encoding", encoding));
+    match shape.root.as_deref() {
+        None => {}
+        Some([]) => text("root", "$"),
+        Some(keys) if keys.iter().all(|key| !key.is_empty() && !key.contains(['.', '[', '*', '/', '$'])) => text("root", &keys.join(".")),
+        Some(keys) => {
+            text("root", &keys.iter().flat_map(|key| ["/".to_owned(), key.replace('~', "~0").replace('/', "~1")]).collect::<String>())
+        }
+    }
+    if shape.notation.decimal_comma {
+        text("decimal_separator", ",");
+    }
+    shape.notation.thousands.iter().for_each(|separator| text("thousands", &separator.to_string()));
+    let order = DateOrder::ALL.iter().find(|(_, order)| Some(*order) == shape.notation.date_order);
+    all.extend(order.map(|(name, _)| format!("date_order={name}")));
+    all.extend((shape.skip > 0).then(|| format!("skip={}", shape.skip)));
+    if let ir::Format::Spreadsheet(sheet) = &location.format {
+        all.extend((sheet.header != 1).then(|| format!("header={}", sheet.header)));
+    }
+    all
+}

@@ -1,0 +1,20 @@
+//! Spreadsheets, encodings and other shapes of files.
+
+use crate::diagnostic::{Diagnostic, Place};
+
+codes! {
+    /// The arguments of a source name fields that its contract does not have.
+    SHAPE_FIELDS = "E0250", "shape-fields", Error;
+    NO_SHEET = "E2101", "no-sheet", Error;
+    /// A JSON document is invalid, or has no records at its root.
+    BAD_DOCUMENT = "E2102", "bad-document", Error;
+    PROTECTED_WORKBOOK = "E2103", "protected-workbook", Error;
+    WORKBOOK_TOO_LARGE = "E2104", "workbook-too-large", Error;
+    /// The encoding of a sink does not have a character.
+    NOT_ENCODABLE = "E2105", "not-encodable", Error;
+}
+
+#[must_use]
+pub fn shape_fields(place: Place, message: String, help: String) -> Diagnostic {
+    Diagnostic::new(&SHAPE_FIELDS, place, message).with_help(help)
+}
