@@ -23,7 +23,9 @@ impl Places {
     pub(crate) fn output(&self, path: &str) -> String {
         let Some(own) = &self.own else { return path.to_owned() };
         match path.rsplit_once('/') {
-            Some((database, table)) if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql")) => format!("{database}/{}_{table}", own.environment),
+            Some((database, table)) if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql")) => {
+                format!("{database}/{}_{table}", own.environment)
+            }
             _ if path.starts_with(".runi") => path.to_owned(),
             _ => runi_model::ir::path_in_place(&own.path, path),
         }

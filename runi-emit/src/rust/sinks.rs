@@ -15,6 +15,8 @@ pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> 
     Ok(match &location.format {
         Format::Postgres { .. } | Format::Database { .. } => return Err("a table of a database".to_owned()),
         Format::Kafka(_) => return Err("a topic of Kafka".to_owned()),
+        Format::FixedWidth(_) | Format::Spreadsheet(_) => return Err(format!("`type={}`", location.format.name())),
+        _ if location.is_shaped() => return Err("arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned()),
         _ if location.scheme().is_some() => return Err("an address; it only uses the local disk".to_owned()),
         Format::Parquet { encryption_key: Some(_) } => return Err("`encryption_key=`".to_owned()),
         Format::Parquet { .. } => "Format::Parquet".into(),

@@ -1,8 +1,9 @@
 //! Where sources read and sinks write: from the arguments of a tag and the rebindings of the environment.
 
 mod arguments;
-mod topic;
 mod databases;
+mod shapes;
+mod topic;
 
 use super::ctx::Ctx;
 use super::interval::{BOUNDS, of_any_interval};
@@ -41,6 +42,7 @@ impl EndpointKind {
     fn is_kept(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
+            Self::Source if matches!(name, "filename" | "file_modified") => shapes::names(self, new_type).contains(&name),
             Self::Source => matches!(name, "contract" | "since" | "lookback" | "stream"),
             Self::Sink => match name {
                 "contract" | "on" | "name" | "metadata" => true,
@@ -213,6 +215,7 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
     let mut arguments = Arguments { ctx, kind, name, tag: &tag, values, is_valid };
     let has_unnamed = args.positional().next().is_some();
     let location = if has_unnamed { None } else { arguments.location() };
+    let location = location.map(|location| arguments.with_shape(location));
     let mode = arguments.mode(location.as_ref());
     let is_log = arguments.values.get("type").and_then(|ty| ConnectorType::find(&ty.text)).is_some_and(|ty| ty.is_unbounded);
     let is_stream = if kind == EndpointKind::Source { arguments.boolean("stream", is_log) } else { is_log };

@@ -34,6 +34,7 @@ pub mod privacy;
 pub mod properties;
 pub mod run;
 pub mod security;
+pub mod shapes;
 pub mod sinks;
 pub mod streams;
 mod suggest;
@@ -52,6 +53,7 @@ const GROUPS: &[&[&Code]] = &[
     names::ALL,
     types::ALL,
     contracts::ALL,
+    shapes::ALL,
     sinks::ALL,
     streams::ALL,
     privacy::ALL,

@@ -10,6 +10,8 @@ mod kafka;
 mod location;
 mod partitions;
 mod resources;
+mod shape;
+mod sheet;
 mod sink;
 mod stream;
 mod table_name;
@@ -24,6 +26,8 @@ pub use location::{
 };
 pub use partitions::is_partition_file;
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
+pub use shape::{Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16};
+pub use sheet::{CellRange, Merged, SHEET_COLUMNS, Sheet, column_letters};
 pub use sink::{METADATA, Route, SinkColumn, SinkNode};
 pub use stream::{EventTime, Stream, StreamSource, StreamWindow, WindowKind};
 pub use table_name::TableName;
