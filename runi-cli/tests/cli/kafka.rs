@@ -117,6 +117,51 @@ fn all_parts_of_a_message_are_columns_and_poison_is_quarantined() {
 }
 
 #[test]
+fn windows_of_a_topic_are_written_once_over_several_runs() {
+    let broker = Broker::new();
+    broker.0.create_topic("counts", 1, 1).unwrap();
+    let send = |events: &[(i32, &str)]| {
+        let value = |time| format!("{{\"at\":\"2026-01-01T00:{time}Z\"}}");
+        let values: Vec<_> = events.iter().map(|(partition, time)| (*partition, value(time))).collect();
+        broker.send(&values.iter().map(|(partition, value)| (*partition, "k", Some(value.as_bytes()))).collect::<Vec<_>>());
+    };
+    let space = broker.workspace(
+        "@source(type=kafka, connection=bus, topic=orders, contract=Event) as events\n@window(1m, on=at, idle=1d)\n@step(name=Count)\n  \
+         @do select extract(minute from window_start) as minute, count(*) as events from events group by window_start\n\
+         @sink(type=delta, path=\"out/counts\", mode=append, name=delta)\n\
+         @sink(type=sqlite, path=\"out/all.db\", table=counts, mode=append, name=database)\n\
+         @sink(type=kafka, connection=bus, topic=counts, name=topic)\n@sink(type=delta, path=\"out/bad\", mode=append, on=invalid)",
+    );
+    space.write(
+        "contracts/event.contract",
+        "Contract: Event\n  at  timestamp(UTC) @required\n\nContract: Count\n  minute int32\n  events int64\n",
+    );
+    send(&[(0, "00:10"), (1, "00:20"), (0, "01:10"), (1, "01:20"), (0, "oo:ps"), (0, "02:10")]);
+    space.runi(&["run"]).exits(0).stdout_has(&["at least once"]);
+    assert_eq!(lines(&space, "out/counts", &["minute", "events"]), ["0 2"]);
+    send(&[(1, "01:30"), (1, "00:59"), (1, "02:20")]);
+    space.runi(&["run"]).exits(0);
+    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--close"]).exits(0);
+    let expected = ["0 2", "1 3", "2 2"];
+    assert_eq!(lines(&space, "out/counts", &["minute", "events"]), expected);
+    // The message without a time, and the late one.
+    assert_eq!(lines(&space, "out/bad", &["row"]), ["2", "3"]);
+
+    for (source, copy) in
+        [("type=sqlite, path=\"out/all.db\", table=counts", "sqlite"), ("type=kafka, connection=bus, topic=counts", "kafka")]
+    {
+        let sink = format!("@sink(type=delta, path=\"out/{copy}\", mode=append)");
+        space.write(
+            "features/load.dsl",
+            format!("Feature: Copy\n\nScenario: Copy\n  @source({source}, contract=Count) as counts\n  {sink}\n"),
+        );
+        space.runi(&["run"]).exits(0);
+        assert_eq!(lines(&space, &format!("out/{copy}"), &["minute", "events"]), expected, "{copy}");
+    }
+}
+
+#[test]
 fn a_tombstone_deletes_its_row() {
     let broker = Broker::new();
     broker.send(&[(0, "{\"id\": 1}", None), (1, "4", Some(b"{\"name\":\"d\"}"))]);

@@ -109,7 +109,7 @@ impl Fetcher {
                 Some(Err(error)) if matches!(error.rdkafka_error_code(), Some(Code::AutoOffsetReset | Code::OffsetOutOfRange)) => {
                     let message = format!(
                         "partition {partition} of the topic `{topic}` does not have the offset {} any more, so messages would be missing; \
-                         `runi run --again` reads what the topic has now",
+                         `runi run --accept-gaps` goes on with what the topic has now",
                         cursor.next
                     );
                     return Err(EngineError::Kafka { code: OFFSETS_GONE.id, message });
