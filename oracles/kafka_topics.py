@@ -93,9 +93,9 @@ class World:
         self.runi, self.directory, self.spaces = runi, Path(directory), 0
         self.producer = Producer({"test.mock.num.brokers": 3, "log_level": 0})
         self.brokers = ",".join(f"{broker.host}:{broker.port}" for broker in self.producer.list_topics(timeout=60).brokers.values())
-        self.registry = start(Registry(PROTOS, f"ann:{PASSWORD}"))
+        self.registry = start(Registry(PROTOS, f"ann@shop:{PASSWORD}"))
         self.host = f"127.0.0.1:{self.registry.server_port}"
-        self.client = SchemaRegistryClient({"url": f"http://{self.host}", "basic.auth.user.info": f"ann:{PASSWORD}"})
+        self.client = SchemaRegistryClient({"url": f"http://{self.host}", "basic.auth.user.info": f"ann@shop:{PASSWORD}"})
 
     def workspace(self, url=None):
         self.spaces += 1
@@ -104,7 +104,7 @@ class World:
         self.write(
             "Runi.toml",
             f'[workspace]\nname = "shop"\n[env.dev.connections.bus]\nurl = "{url or "kafka://" + self.brokers}"\n{login}'
-            f'registry = "http://ann@{self.host}"\nregistry_password = "secret://tests/password"\n'
+            f'registry = "http://ann@shop@{self.host}"\nregistry_password = "secret://tests/password"\n'
             '[env.dev.secrets]\n"secret://tests/password" = { env = "PASSWORD" }\n',
         )
 
@@ -136,6 +136,10 @@ class World:
         for value in values:
             self.producer.produce(topic, value, key, partition=1)
         assert self.producer.flush(60) == 0
+
+    def register(self, topic, kind, text):
+        """Returns the bytes with which the messages of this schema start."""
+        return b"\0" + self.client.register_schema(f"{topic}-value", Schema(text, kind)).to_bytes(4, "big")
 
     def receive(self, topic, count):
         consumer = Consumer({"bootstrap.servers": self.brokers, "group.id": "tests", "log_level": 0, "fetch.wait.max.ms": 20})
@@ -196,16 +200,15 @@ def reads_avro(world):
 def reads_keys_and_hostile_avro(world):
     key = {"type": "record", "name": "Key", "fields": [{"name": "id", "type": "long"}]}
     fields = [{"name": "next", "type": ["null", "Chain"]}, {"name": "nothing", "type": {"type": "array", "items": "null"}}]
-    chain = world.client.register_schema("chain-value", Schema(json.dumps({"type": "record", "name": "Chain", "fields": fields}), "AVRO"))
-    frame = b"\0" + chain.to_bytes(4, "big")
+    frame = world.register("chain", "AVRO", json.dumps({"type": "record", "name": "Chain", "fields": fields}))
     key = AvroSerializer(world.client, json.dumps(key), conf=BY_TOPIC)({"id": 7}, SerializationContext("chain", MessageField.KEY))
-    world.send("chain", None, frame + b"\2" * 200_000, frame + b"\0" + b"\xfe" * 8 + b"\1", key=key)
+    world.send("chain", None, frame + b"\2" * 200_000, frame + b"\0" + b"\xfe" * 8 + b"\1", frame + b"\0\xfe\xfe\x0f\0", key=key)
     world.send("chain", None, key=b"a text")
     world.workspace()
     world.write("contracts/chain.contract", "Contract: Chain\n  id int64 @required\n  _key struct<id: int64>\n  _deleted boolean\n")
     world.load("chain", "format=avro, key=id, contract=Chain")
     expect(world.table("rows", "id"), [{"id": 7, "_key": {"id": 7}, "_deleted": True}])
-    expect([bad["row"] for bad in world.table("bad", "row")], [1, 2, 3])
+    expect([bad["row"] for bad in world.table("bad", "row")], [1, 2, 3, 4])
 
 
 def reads_protobuf(world):
@@ -225,6 +228,30 @@ def reads_protobuf(world):
     expect(rows[:2], [first | {"raw": b"\1"}, dict.fromkeys(first) | {"id": 2, "tags": [], "counts": [], "raw": b""}])
     expect([(row["id"], row["note"]) for row in rows[2:]], [(3, "inner")])
     expect([bad["row"] for bad in world.table("bad", "row")], [3, 4])
+
+
+def reads_all_versions_with_a_generated_contract(world):
+    def avro(*fields):
+        return world.register("versions", "AVRO", json.dumps({"type": "record", "name": "Row", "fields": [FIRST[0], *fields]}))
+
+    # Registries accept a default that does not fit its type.
+    old, new = avro({"name": "text", "type": "string", "default": None}), avro({"name": "count", "type": "int", "default": 5})
+    world.send("versions", old + b"\2\0", new + b"\4\2")
+    world.workspace()
+    world.run("contract", "gen", "--connection", "bus", "versions")
+    world.load("versions", "format=avro, contract=Versions")
+    expect(world.table("rows", "id"), [{"id": 1, "count": None}, {"id": 2, "count": 1}])
+
+    text = 'syntax = "proto3"; import "google/protobuf/any.proto"; message Row { int64 id = 1; %s }'
+    old, new = (world.register("packed", "PROTOBUF", text % more) for more in ("", "int32 count = 2; google.protobuf.Any any = 3;"))
+    # An `Any` stays packed, because it could hide any number of others.
+    url = "a/google.protobuf.Any"
+    world.send("packed", old + b"\0\x08\1", new + bytes([0, 8, 2, 26, len(url) + 6, 10, len(url), *url.encode(), 18, 2, 10, 0]))
+    world.workspace()
+    world.run("contract", "gen", "--connection", "bus", "packed")
+    world.load("packed", "format=protobuf, contract=Packed")
+    first, second = world.table("rows", "id")
+    expect((first["count"], second["count"], json.loads(second["any"])), (None, 0, {"type_url": url, "value": "0a00"}))
 
 
 def writes_all_formats(world):
@@ -269,7 +296,7 @@ def writes_all_formats(world):
 def starts_a_workspace(world):
     world.registry.authorization, world.root = None, world.directory
     world.send("plain", *(json.dumps({"id": number}) for number in range(30)))
-    assert "7 topics" in world.run("init", "new", "--from", f"kafka://{world.brokers}", f"http://{world.host}")
+    assert "9 topics" in world.run("init", "new", "--from", f"kafka://{world.brokers}", f"http://{world.host}")
     world.root = world.directory / "new"
     world.run("run", "load-proto", "load-avro", "load-plain")
     expect([len(world.table(name, "id")) for name in ("proto", "avro", "plain")], [3, 2, 30])
@@ -290,8 +317,8 @@ def main():
     parser.add_argument("--runi", required=True)
     with tempfile.TemporaryDirectory() as directory:
         world = World(parser.parse_args().runi, directory)
-        tests = [reads_avro, reads_keys_and_hostile_avro, reads_protobuf, writes_all_formats, starts_a_workspace]
-        for test in [*tests, logs_in_and_reads_only_what_is_committed]:
+        tests = [reads_avro, reads_keys_and_hostile_avro, reads_protobuf, reads_all_versions_with_a_generated_contract]
+        for test in [*tests, writes_all_formats, starts_a_workspace, logs_in_and_reads_only_what_is_committed]:
             test(world)
             print(f"ok: {test.__name__.replace('_', ' ')}", flush=True)
         world.producer.close()

@@ -87,5 +87,9 @@ pub(crate) fn contract(
             (MessageFormat::Protobuf, Format::Protobuf, text)
         }
     };
-    Ok(Some((import(source, &Input { name: topic, bytes: text.as_bytes(), path: Some(&path), options: &options })?, format)))
+    let mut imported = import(source, &Input { name: topic, bytes: text.as_bytes(), path: Some(&path), options: &options })?;
+    // Other versions of the schema may lack a field that has a default, and any field of Protobuf. It is null in their messages.
+    let fields = imported.contracts.iter_mut().flat_map(|contract| &mut contract.fields);
+    fields.filter(|field| field.default.is_some() || format == MessageFormat::Protobuf).for_each(|field| field.rules.required = None);
+    Ok(Some((imported, format)))
 }

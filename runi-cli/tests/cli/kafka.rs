@@ -134,6 +134,27 @@ fn a_tombstone_deletes_its_row() {
 }
 
 #[test]
+fn deletions_pass_through_topics() {
+    let broker = Broker::new();
+    broker.0.create_topic("copy", 1, 1).unwrap();
+    // A key without the entry `id` must not show its other entries in its place.
+    broker.send(&[(0, "1", None), (0, "2", Some(b"{}")), (0, "3", Some(b"{\"_deleted\":true}")), (0, "{\"mail\":\"ann\"}", None)]);
+    let space = broker.workspace(
+        "@source(type=kafka, connection=bus, topic=orders, key=id, contract=Message) as orders\n\
+         @sink(type=kafka, connection=bus, topic=copy, key=id)\n@sink(type=delta, path=\"out/bad\", mode=append, on=invalid)",
+    );
+    space.runi(&["run"]).exits(0);
+    let errors = lines(&space, "out/bad", &["errors"]);
+    assert!(errors.len() == 1 && !errors[0].contains("ann"), "{errors:?}");
+
+    // Only real tombstones are quarantined without the field `_deleted`.
+    let reader = broker.workspace(&load("contract=Order").replace("topic=orders", "topic=copy"));
+    reader.runi(&["run"]).exits(0);
+    assert_eq!(lines(&reader, "out/orders", &["id"]), ["2"]);
+    assert_eq!(lines(&reader, "out/bad", &["row"]), ["0", "2"]);
+}
+
+#[test]
 fn ranges_end_at_gaps() {
     let broker = Broker::new();
     let brokers = Brokers::parse(&format!("kafka://{}", broker.0.bootstrap_servers())).unwrap();
@@ -223,6 +244,7 @@ fn check_refuses_what_a_topic_cannot_hold() {
     let plain = "url = \"kafka://one,two:9093\"";
     let with_registry = "url = \"kafka://one\"\nregistry = \"http://one:8081\"";
     let secret = "Contract: Person\n  id  int64 @required\n  name  string @pii(name)\n  _key  string\n\n\
+                  Contract: Dated\n  _timestamp  date\n\n\
                   Contract: Hidden\n  id  int64 @required\n  name  string @pii(name) @mask(redact)\n";
     for (connection, scenario, expected) in [
         (plain, produce("mode=overwrite"), "can only add messages"),
@@ -233,6 +255,7 @@ fn check_refuses_what_a_topic_cannot_hold() {
         (plain, produce("key=name, contract=Hidden"), "cannot be the key"),
         (plain, produce("key=name").replace("contract=Order", "contract=Person"), "the key of a message would show it"),
         (plain, produce("key=id").replace("\n", "\n@interval(day)\n"), "cannot take messages back"),
+        (plain, load("contract=Dated"), "timestamp(UTC)"),
         (plain, load("key=name, contract=Person"), "only one of them is sensitive"),
         (plain, load("contract=Order").replace("topic=orders", "topic=\"../x\""), "not a valid name"),
         (with_registry, produce("format=protobuf").replace("\n", "\n@step(name=Nest)\n  @do deep = [[id]]\n"), "cannot be lists"),

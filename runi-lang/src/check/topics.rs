@@ -13,9 +13,18 @@ fn topic(endpoint: &Endpoint) -> Option<&Topic> {
     if let Format::Kafka(topic) = &endpoint.location.as_ref()?.format { Some(topic) } else { None }
 }
 
-/// Reports a `key=` that the contract lacks, or whose sensitive values would also be in a field without a label.
+/// Reports fields that cannot hold their part of a message, and a `key=` that the contract lacks, or whose sensitive values would also be in
+/// a field without a label.
 pub(crate) fn check_source(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedColumn], place: &Place) {
-    let Some(key) = topic(endpoint).and_then(|topic| topic.key.as_ref()).filter(|_| !cols.is_empty()) else { return };
+    let Some(topic) = topic(endpoint).filter(|_| !cols.is_empty()) else { return };
+    for col in cols {
+        let (name, ty) = (&col.column.name, &col.column.ty);
+        if let Some(wanted) = wanted_type(name, ty) {
+            let message = format!("`{name}` gets a part of each message, which does not fit `{ty}`");
+            ctx.emit(connector_argument(place.clone(), message, format!("change its type to `{wanted}`")));
+        }
+    }
+    let Some(key) = &topic.key else { return };
     match (find(cols, key), find(cols, Topic::KEY)) {
         (None, _) => ctx.emit(unknown_column(place.clone(), key, "", &names(cols))),
         (Some(field), Some(copy)) if field.value.is_empty() != copy.value.is_empty() => {
@@ -23,6 +32,18 @@ pub(crate) fn check_source(ctx: &Ctx<'_>, endpoint: &Endpoint, cols: &[TracedCol
             ctx.emit(connector_argument(place.clone(), message, format!("remove `{}` from the contract", Topic::KEY)));
         }
         _ => {}
+    }
+}
+
+/// The type for a field that gets a part of a message, if `ty` does not fit it.
+fn wanted_type(field: &str, ty: &DataType) -> Option<&'static str> {
+    match field {
+        _ if *ty == DataType::String => None,
+        "_partition" | "_offset" if !ty.is_integer() => Some("int64"),
+        "_timestamp" if !matches!(ty, DataType::Timestamp { zone: Some(_), .. }) => Some("timestamp(UTC)"),
+        "_deleted" if *ty != DataType::Boolean => Some("boolean"),
+        "_headers" if !matches!(ty, DataType::Map(..) | DataType::Struct(_)) => Some("map<string, string>"),
+        _ => None,
     }
 }
 

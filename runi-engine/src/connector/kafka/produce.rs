@@ -103,12 +103,13 @@ fn produce(producer: &BaseProducer<Events>, topic: &str, plan: &Plan, mut file: 
         value.clear();
         value.extend(plan.schema.into_iter().flat_map(|id| [0].into_iter().chain(id.to_be_bytes())));
         let has_key = messages::read_part(&mut file, &mut key)?;
-        messages::read_part(&mut file, &mut value)?;
+        let has_value = messages::read_part(&mut file, &mut value)?;
         let headers = OwnedHeaders::new_with_capacity(2)
             .insert(Header { key: "runi-batch", value: Some(&plan.batch) })
             .insert(Header { key: "runi-row", value: Some(&number.to_string()) });
-        let mut record = BaseRecord::<[u8], [u8]>::to(topic).payload(&value).headers(headers);
+        let mut record = BaseRecord::<[u8], [u8]>::to(topic).headers(headers);
         record.key = has_key.then_some(key.as_slice());
+        record.payload = has_value.then_some(value.as_slice());
         while let Err((error, unsent)) = producer.send(record) {
             let is_full = error.rdkafka_error_code() == Some(Code::QueueFull);
             if let Some(error) = poll(PAUSE).or_else(|| (!is_full).then_some(error)) {

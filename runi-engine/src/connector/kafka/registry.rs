@@ -79,7 +79,8 @@ struct Refusal {
 impl Registry {
     pub(super) fn new(url: &str, password: Option<&[u8]>) -> Self {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let (user, rest) = rest.split_once('@').filter(|(user, _)| !user.contains('/')).unwrap_or(("", rest));
+        // A user is often an email address.
+        let (user, rest) = rest.rsplit_once('@').filter(|(user, _)| !user.contains('/')).unwrap_or(("", rest));
         let login = password.map(|password| Zeroizing::new([user.as_bytes(), b":", password].concat()));
         let system = if scheme == "https" { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
         let roots = match system.is_empty() {

@@ -10,6 +10,7 @@ use super::columns::plain_fields;
 use super::encode::{EncodeError, Encoder};
 use super::offsets;
 use super::output::{Encoded, Output};
+use crate::source::messages::DELETED;
 use arrow::array::{Array, ArrayRef, AsArray, StructArray};
 use arrow::compute::cast;
 use arrow::datatypes::{
@@ -25,7 +26,7 @@ use std::sync::Arc;
 /// The most bytes of a key and a value. With its headers, such a message is below the limit that brokers have by default.
 const MAX_MESSAGE: usize = 1_000_000;
 
-/// In the place of the length of a key.
+/// In the place of the length of a key that is null, or of the value of a tombstone.
 const NULL: u32 = u32::MAX;
 
 /// The text of the schema for a registry. `None` for JSON.
@@ -70,6 +71,7 @@ impl Encoder for MessageEncoder {
         let keys = self.topic.key.as_ref().and_then(|key| columns.get(self.fields.find(key)?.0));
         let keys = keys.map(|keys| if keys.data_type().is_integer() { cast(keys, &DataType::Utf8) } else { Ok(Arc::clone(keys)) });
         let keys = keys.map(|keys| cast(&keys?, &DataType::Binary)).transpose()?;
+        let deleted = self.fields.find(DELETED).and_then(|(at, _)| columns.get(at)?.as_boolean_opt().cloned());
         if format == MessageFormat::Json {
             columns = columns.into_iter().map(offsets::for_text).collect::<Result<_, _>>()?;
         }
@@ -80,17 +82,20 @@ impl Encoder for MessageEncoder {
         let (mut buffer, mut value) = (Vec::new(), Vec::new());
         for row in 0..rows {
             value.clear();
+            let key = keys.as_ref().filter(|keys| keys.is_valid(row)).map(|keys| keys.as_binary::<i32>().value(row));
+            // Without a key, a tombstone would not tell what is deleted.
+            let is_tombstone = key.is_some() && deleted.as_ref().is_some_and(|deleted| deleted.is_valid(row) && deleted.value(row));
             match &mut json {
+                _ if is_tombstone => {}
                 Some(json) => json.encode(row, &mut value),
                 None if format == MessageFormat::Avro => avro::write(&all, row, &mut value),
                 None => protobuf::write(&all, row, &mut value).map_err(EncodeError::Unsupported)?,
             }
-            let key = keys.as_ref().filter(|keys| keys.is_valid(row)).map(|keys| keys.as_binary::<i32>().value(row));
             if key.map_or(0, <[u8]>::len) + value.len() > MAX_MESSAGE {
                 let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, or quarantine such rows with a rule";
                 return Err(EncodeError::Unsupported(why.to_owned()));
             }
-            for part in [key, Some(value.as_slice())] {
+            for part in [key, (!is_tombstone).then_some(value.as_slice())] {
                 buffer.extend(part.map_or(NULL, |part| part.len() as u32).to_le_bytes());
                 buffer.extend_from_slice(part.unwrap_or_default());
             }

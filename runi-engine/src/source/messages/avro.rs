@@ -4,11 +4,19 @@
 
 use super::{MAX_VALUE, Poison, text};
 use crate::connector::kafka::Registered;
+use crate::source::typed::guard::guarded;
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, Names, ResolvedSchema, UuidSchema};
+use serde_json::Value;
 
 /// How deeply values may be nested.
 const MAX_DEPTH: u32 = 100;
+
+/// The most bytes of JSON for each byte of a message. A list can claim to have billions of items that need no bytes.
+const MAX_GROWTH: usize = 1024;
+
+/// The parser calls itself for each level of a schema, and follows references while it does so.
+const STACK_PER_SCHEMA: usize = 4 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Reader {
@@ -18,18 +26,43 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(super) fn new(registered: &Registered) -> Result<Self, String> {
-        let references = registered.references.iter().map(|(_, text)| text);
-        let (schema, others) = Schema::parse_str_with_list(&registered.text, references).map_err(|error| error.to_string())?;
+        let parse = || Ok(stacker::grow((1 + registered.references.len()) * STACK_PER_SCHEMA, || Self::parse(registered)));
+        guarded("", "", parse).unwrap_or_else(|_| Err("it is not valid Avro".to_owned()))
+    }
+
+    fn parse(registered: &Registered) -> Result<Self, String> {
+        let references: Vec<String> = registered.references.iter().map(|(_, text)| for_writers(text)).collect::<Result<_, _>>()?;
+        let (schema, others) =
+            Schema::parse_str_with_list(&for_writers(&registered.text)?, references).map_err(|error| error.to_string())?;
         let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect()).map_err(|error| error.to_string())?;
         let names = resolved.get_names().iter().map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
         Ok(Self { schema, names })
     }
 
     pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
-        let mut input = Input { rest: body, names: &self.names, limit: out.len() + MAX_VALUE, out };
+        // Fields of the type `null` need no bytes, so even an empty message gets some room.
+        let limit = out.len() + (body.len() + 64).saturating_mul(MAX_GROWTH).min(MAX_VALUE);
+        let mut input = Input { rest: body, names: &self.names, limit, out };
         let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() { Ok(()) } else { Err("bytes are left over") });
         whole.map_err(|why| format!("does not match its Avro schema: {why}"))
     }
+}
+
+/// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept wrong ones, but the parser does not.
+fn for_writers(text: &str) -> Result<String, String> {
+    fn remove(value: &mut Value) {
+        match value {
+            Value::Object(entries) => {
+                entries.retain(|name, _| !matches!(name.as_str(), "default" | "aliases"));
+                entries.values_mut().for_each(remove);
+            }
+            Value::Array(items) => items.iter_mut().for_each(remove),
+            _ => {}
+        }
+    }
+    let mut schema: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    remove(&mut schema);
+    Ok(schema.to_string())
 }
 
 type Read<T> = Result<T, &'static str>;
@@ -38,7 +71,7 @@ struct Input<'a> {
     rest: &'a [u8],
     names: &'a Names,
     out: &'a mut Vec<u8>,
-    /// The most bytes of `out`. A list can claim to have billions of items that need no bytes.
+    /// The most bytes of `out`.
     limit: usize,
 }
 
@@ -95,7 +128,7 @@ impl<'a> Input<'a> {
 
     fn value(&mut self, schema: &'a Schema, depth: u32) -> Read<()> {
         if depth > MAX_DEPTH || self.out.len() > self.limit {
-            return Err("it is nested too deeply, or has more than 16 MiB");
+            return Err("it is nested too deeply, or is too large as JSON");
         }
         match schema {
             Schema::Ref { name } => self.value(self.names.get(name).ok_or("a type is not defined")?, depth),

@@ -52,7 +52,7 @@ impl Batches {
         }
         for (at, part) in parts {
             let Some((cell, field)) = row.get_mut(*at).zip(schema.fields().get(*at)) else { continue };
-            if *part != Part::KeyField || cell.kind() == Kind::Null {
+            if !part.is_fallback() || cell.kind() == Kind::Null {
                 match part.cell(field, (&self.messages, message), values, out)? {
                     Ok(found) => *cell = found,
                     Err(poison) => return Ok(Err(poison.into())),

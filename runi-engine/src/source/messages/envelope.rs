@@ -11,6 +11,9 @@ use std::io::Write as _;
 
 pub(super) const HEADERS: &str = "_headers";
 
+/// The column that marks a tombstone, in sources and in sinks.
+pub(crate) const DELETED: &str = "_deleted";
+
 /// What a field gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
@@ -33,10 +36,15 @@ impl Part {
             "_partition" => Self::Partition,
             "_offset" => Self::Offset,
             "_timestamp" => Self::Timestamp,
-            "_deleted" => Self::Deleted,
+            DELETED => Self::Deleted,
             _ if topic.key.as_deref() == Some(field) => Self::KeyField,
             _ => return None,
         })
+    }
+
+    /// Whether the part only counts if the value has nothing for its field. A value must not forge its offset or its time.
+    pub(super) fn is_fallback(self) -> bool {
+        matches!(self, Self::KeyField | Self::Deleted)
     }
 
     /// Adds the text of this part to `out`, and returns its cell.
@@ -101,13 +109,17 @@ impl Part {
         if is_nested {
             return Ok(Ok(cell));
         }
-        // A key is often a record with one field.
+        // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
         if self == Self::KeyField {
-            let _ = Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
+            let mut entry = Cell::NULL;
+            let record = Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
                 if *name.value(out, b'"') == *field.name().as_bytes() {
-                    cell = value;
+                    entry = value;
                 }
             });
+            if record.is_ok() {
+                cell = entry;
+            }
         }
         Ok(Ok(as_csv(cell, out)))
     }

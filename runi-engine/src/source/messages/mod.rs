@@ -10,6 +10,7 @@ mod fetched;
 mod protobuf;
 mod text;
 
+pub(crate) use envelope::DELETED;
 pub(crate) use fetched::Messages;
 pub(crate) use protobuf::BUILT_IN;
 
@@ -154,6 +155,10 @@ impl Decoder {
             let start = head.data.len() as u32;
             if values.to_json(value, &mut head.data)?.is_ok() {
                 head.records.push(Span { start, end: head.data.len() as u32 });
+            }
+            // A small message can be large as JSON.
+            if head.data.len() > MAX_VALUE {
+                break;
             }
         }
         let fields = || spec.contract.into_iter().flat_map(|contract| &contract.fields).map(|field| field.name.as_str());

@@ -38,6 +38,9 @@ pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     ),
 ];
 
+/// The messages of these files have a standard form in JSON. That of `Any` is left out, because it unpacks its bytes at any depth.
+const STANDARD: [&str; 3] = ["google/protobuf/duration.proto", "google/protobuf/field_mask.proto", "google/protobuf/struct.proto"];
+
 /// The name of the schema itself among its imports.
 const MAIN: &str = "runi-registered.proto";
 
@@ -123,9 +126,8 @@ fn message(decoded: &DynamicMessage, out: &mut Vec<u8>, limit: usize) {
         _ if descriptor.parent_file().name() == "google/protobuf/wrappers.proto" => {
             descriptor.fields().take(1).for_each(|field| value(&decoded.get_field(&field), &field.kind(), out, limit));
         }
-        name => {
-            // Durations, masks and values without a schema have a standard form. An `Any` of an unknown type has none.
-            if let Some(json) = name.starts_with("google.protobuf.").then(|| serde_json::to_vec(decoded).ok()).flatten() {
+        _ => {
+            if let Some(json) = STANDARD.contains(&descriptor.parent_file().name()).then(|| serde_json::to_vec(decoded).ok()).flatten() {
                 return out.extend(json);
             }
             out.push(b'{');
