@@ -8,7 +8,9 @@ import json
 import os
 import random
 import shutil
+import signal
 import sys
+import time
 
 from sql_systems import SYSTEMS, Databases, contract, scenario, sinks
 from workspace import Workspace, run_together
@@ -114,6 +116,48 @@ def positions(args, root):
         space.sql(system, "drop table copied")
     space.run("run")
     space.expect("select id from copied order by id", ["1", "2", "3"])
+    for system in SYSTEMS:
+        space.sql(system, "drop table copied; create table copied (id bigint)")
+    space.run("run")
+    space.expect("select id from copied order by id", ["1", "2", "3"])
+
+
+def emptied_by_runi(args, root):
+    """A table from which Runi itself has deleted the last row keeps its position."""
+    contracts = contract("Change", "id int64 @required; seen int64 @required; gone boolean") + contract("Row", "id int64 @required", "@key(id)")
+    write = sinks("kept", 'contract=Row, mode=merge, delete="gone"', ["sqlite"])
+    space = Databases(args, root, files(contracts, scenario("Load", 'type=csv, path="in.csv", contract=Change, since=seen', write)))
+    for rows in ["1,1,false", "1,2,true", "1,1,false\n2,3,false"]:
+        space.write("in.csv", f"id,seen,gone\n{rows}\n")
+        space.run("run")
+    space.expect("select id from kept", ["2"], ["sqlite"])
+
+
+def foreign_keys(args, root):
+    """No sink makes a foreign key delete the rows of another table."""
+    keyed, systems = contract("Order", "id int64 @required; amount int64", "@key(id)"), ["mysql", "sqlite"]
+    space = Databases(args, root, files(keyed, "", **{"in.csv": "id,amount\n1,5\n"}))
+    for system in systems:
+        space.sql(system, "create table orders (id bigint primary key, amount bigint); insert into orders values (1, 1); "
+                  "create table items (id bigint, foreign key (id) references orders (id) on delete cascade); insert into items values (1)")
+        space.write("features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, sinks("orders", "contract=Order", [system])))
+        space.fails("rows of the table `items`", "run")
+    space.write("features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, sinks("orders", "contract=Order, mode=merge", systems)))
+    space.run("run")
+    space.expect("select amount from orders join items using (id)", ["5"], systems)
+
+
+def interrupts(args, root):
+    """Ctrl-C stops the copy of a source that would take days."""
+    space = Databases(args, root, files(ORDER, scenario("Read", "MYSQL, table=slow, contract=Order", '  @sink(type=csv, path="out.csv")\n')))
+    space.sql("mysql", "create view slow as select seq as id, sleep(0.001) as amount from seq_1_to_1000000000")
+    process = space.start("run")
+    is_copying = "select 1 from information_schema.processlist where db = database() and info like 'select \"id\"%'"
+    while process.poll() is None and not space.sql("mysql", is_copying):
+        time.sleep(0.1)
+    process.send_signal(signal.SIGINT)
+    space.finish(process, 130)
+    assert not space.leftovers(), space.leftovers()
 
 
 def intervals(args, root):
@@ -300,7 +344,8 @@ def contracts_of_tables(args, root):
         assert space.client(["duckdb", "-list", "-noheader"], f"from '.{system}/out/orders.parquet'") == ["1|true|2.50|a|2026-01-05"]
         source, data = (["--connection", space.name], "orders") if system == "mysql" else ([str(place)], f"{place}/orders")
         new.run("contract", "validate", "Orders", "--data", data, *(source if system == "mysql" else []))
-        space.sql(system, "alter table orders add column note text")
+        odd = {"mysql": "decimal(5, 2) zerofill", "sqlite": "text", "duckdb": "bit"}
+        space.sql(system, f"alter table orders add column note {odd[system]}")
         assert "note" in new.run("contract", "gen", *source, "--check", exit=3)
 
 
@@ -324,4 +369,5 @@ if __name__ == "__main__":
         parser.add_argument(name, required=True)
     parser.add_argument("tests", nargs="*")
     tests = [every_type, modes, positions, intervals, kills, refusals, invalid_cells, erasure, untrusted_files, contracts_of_tables, logins]
+    tests += [emptied_by_runi, foreign_keys, interrupts]
     run_together("MariaDB, SQLite and DuckDB", tests, parser.parse_args())

@@ -34,6 +34,16 @@ fn scenarios_pass_rows_through_the_tables_of_one_file() {
 }
 
 #[test]
+fn a_renamed_sink_does_not_add_its_rows_again() {
+    let space = Space::rows_with(ROWS, &[(FILE, r#"type=sqlite, path="out/shop.db", table=People, mode=append, name=first"#)]);
+    space.write("features/a_read.dsl", READ);
+    space.runi(&["run"]).exits(0);
+    space.replace("features/copy.dsl", "name=first", "name=second");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/shown.csv"), ROWS);
+}
+
+#[test]
 fn a_truncated_file_is_not_read() {
     let space = Space::rows_with(ROWS, &[(FILE, TABLE)]);
     space.write("features/read.dsl", READ);

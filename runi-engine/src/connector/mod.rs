@@ -66,6 +66,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Reads and writes one kind of storage.
 pub trait Connector: Debug + Send + Sync {
@@ -74,6 +75,14 @@ pub trait Connector: Debug + Send + Sync {
     /// # Errors
     /// When there is no data, it cannot be read, or the contract does not allow its drift.
     fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError>;
+
+    /// A connector that needs a long time to open a source gives up when `interrupt` is set.
+    ///
+    /// # Errors
+    /// As [`Connector::read`], and [`EngineError::Interrupted`].
+    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, _interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
+        self.read(spec, options)
+    }
 
     /// Connects to a location whose records have offsets. `None` for all other locations.
     ///
@@ -254,16 +263,25 @@ impl Connectors {
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::read`].
     pub fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        self.read_until(spec, options, &AtomicBool::new(false))
+    }
+
+    pub(crate) fn read_until(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+        interrupt: &AtomicBool,
+    ) -> Result<OpenSource, EngineError> {
         let key = self.key(spec.location)?;
         let spec = &SourceSpec { key: key.as_ref(), ..*spec };
         if let Some(outputs) = &self.outputs {
             let location = outputs.of(spec.location);
-            match self.get(&location)?.read(&SourceSpec { location: &location, ..*spec }, options) {
+            match self.get(&location)?.read_until(&SourceSpec { location: &location, ..*spec }, options, interrupt) {
                 Err(EngineError::NoInput { .. }) => {}
                 read => return read,
             }
         }
-        self.get(spec.location)?.read(spec, options)
+        self.get(spec.location)?.read_until(spec, options, interrupt)
     }
 
     /// # Errors

@@ -69,7 +69,7 @@ pub(crate) fn open_sources(
             needed: context.needed_rows(node.id),
             key: None,
         };
-        let found = match (context.connectors.read(&spec, read), contract) {
+        let found = match (context.connectors.read_until(&spec, read, &context.interrupt), contract) {
             (Err(EngineError::NoInput { .. }), Some(contract)) if source.previous => OpenSource::empty(contract),
             // The files may have been moved away after they were read.
             (Err(EngineError::NoInput { .. }), Some(contract))

@@ -144,7 +144,7 @@ impl Sink {
             name: self.args.text("name"),
             is_quarantine: self.route == SinkRoute::Invalid,
             contract: self.args.text("contract"),
-            target: self.args.text("path").or_else(|| self.args.text("table")),
+            target: self.args.text("table").or_else(|| self.args.text("path")),
         }
     }
 }

@@ -94,7 +94,11 @@ impl Location {
     /// A table of the database file at `path`. `None` if its name is invalid.
     #[must_use]
     pub fn in_file(system: System, path: &str, table: &str) -> Option<Self> {
-        Some(Self::new(format!("{path}/{}", system.table(table)?.in_address()), Format::Database { system, connection: None }))
+        // Both systems ignore the case of names, so all spellings have to be the same dataset.
+        Some(Self::new(
+            format!("{path}/{}", system.table(&table.to_ascii_lowercase())?.in_address()),
+            Format::Database { system, connection: None },
+        ))
     }
 
     /// The path of the file, if this is a table in a database file.

@@ -2,7 +2,7 @@
 
 use super::session::{LOAD, ROWS, Relation, Session, StagedRows, Values, has_row, list, refused};
 use crate::rows::DELETED;
-use runi_model::ir::WriteMode;
+use runi_model::ir::{TableName, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -47,6 +47,24 @@ impl Changes {
             return Err(refused(why));
         }
         Ok(())
+    }
+
+    /// Checks that no other table loses its rows when those of this one are deleted and added again.
+    pub(super) fn check_followers(&self, session: &mut dyn Session, table: &TableName, target: &Relation) -> io::Result<()> {
+        if self.mode == WriteMode::Append || self.is_in_place(target) {
+            return Ok(());
+        }
+        session.follower(table)?.map_or(Ok(()), |other| {
+            Err(refused(format!(
+                "this mode deletes rows and adds them again, so a foreign key with `on delete` would delete or change rows of the table \
+                 `{other}`; write `mode=merge`, with a unique key of the table as the `@key` of the contract"
+            )))
+        })
+    }
+
+    /// Whether an `update` changes the rows that the table has already.
+    fn is_in_place(&self, target: &Relation) -> bool {
+        self.key_is_unique && target.is_unique(self.mode.key())
     }
 
     /// The statements that create the table, or the columns that it lacks.
@@ -159,7 +177,7 @@ impl Changes {
             session.delete_matching(table, key, &rows, &is_replaced)
         };
         let insert_new = format!("{insert} left join {table} t on {same_key} where t.{} is null and {kept}", quote_name(first));
-        if !(self.key_is_unique && target.is_unique(key)) {
+        if !self.is_in_place(target) {
             return vec![delete("true"), if order.is_some() { insert_new } else { format!("{insert} where {kept}") }];
         }
         // Rows change in place, because other tables may refer to them, and they may have columns that the sink does not write.

@@ -192,6 +192,8 @@ impl Session for DuckDb {
                 "timestamp with time zone" => Values::Instants,
                 _ => Values::Other,
             };
+            // A `boolean` and a `time` would not accept their texts.
+            let declared = if ty == "bit" || ty == "time with time zone" { "VARCHAR".to_owned() } else { declared };
             let (is_required, has_default) = (required == "true", default == "true");
             relation.columns.push(Column { name, ty, declared, values, is_required, has_default, ..Column::default() });
         }

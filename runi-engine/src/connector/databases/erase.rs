@@ -67,6 +67,7 @@ fn search_and_delete(session: &mut dyn Session, address: &Address, sieve: &mut S
     if state::exists(session)? {
         let state = State::of(session, address);
         search.loads.into_iter().try_for_each(|(load, rows)| state.erased(session, load, rows))?;
+        state.note_rows(session)?;
     }
     session.commit()?;
     Ok(search.found)

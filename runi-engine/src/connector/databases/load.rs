@@ -112,8 +112,8 @@ impl Load {
     fn compare(&mut self, table: &mut Table<'_>, batch: &Batch) -> io::Result<()> {
         let (Table { session, state, name, .. }, found, sink) = (table, &mut self.found, &self.sink);
         let session = &mut **session;
-        let kind = if batch.identity.is_some() { "" } else { "/other" };
-        found.series = state::series(&batch.series, &format!("{sink}{kind}"));
+        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        found.series = state::series(&batch.series, if batch.identity.is_some() { "batches" } else { "other" });
         found.identity.clone_from(&batch.identity);
         found.before = state.last_number(session)?;
         let positions = state::series(&batch.series, "");
@@ -125,7 +125,6 @@ impl Load {
         }
         let last = state.last_of(session, &found.series)?;
         found.before_in_series = last.as_ref().map(|last| last.number);
-        // Somebody may have emptied the table to load it again.
         let has_rows = has_row(session, name)?;
         let last = last.filter(|last| has_rows || last.rows == 0);
         let compared = last.as_ref().map(|last| {
@@ -163,6 +162,7 @@ impl Load {
         let logged = Logged { number, rows: i64::try_from(self.rows).unwrap_or(i64::MAX), identity: found.identity.clone() };
         state.log(session, &found.series, &self.id, &self.run, &logged)?;
         found.positions.iter().try_for_each(|position| state.store(session, position))?;
+        state.note_rows(session)?;
         Ok(Ending::Published)
     }
 }
@@ -193,11 +193,17 @@ impl<'a> Table<'a> {
     fn shape(&mut self, changes: &Changes) -> io::Result<Relation> {
         let found = self.found.take();
         match &found {
-            Some(target) => changes.check(target)?,
+            Some(target) => {
+                changes.check(target)?;
+                changes.check_followers(self.session, &self.address.table, target)?;
+            }
             None => self.state.forget(self.session)?,
         }
         let definitions = changes.definitions(self.session, &self.name, found.as_ref());
         definitions.iter().try_for_each(|sql| self.session.define(sql))?;
+        if self.state.was_emptied(self.session)? {
+            self.state.forget(self.session)?;
+        }
         let shaped = if definitions.is_empty() { found } else { self.session.describe(&self.address.table)? };
         shaped.ok_or_else(|| refused("somebody else removed it while the run published"))
     }

@@ -38,6 +38,7 @@ use site::Address;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 /// The MySQL databases of an environment, and the database files of a workspace.
@@ -77,7 +78,7 @@ impl Databases {
         }))
     }
 
-    /// Reads what Runi has stored about a table. A table that does not exist has nothing, whatever an earlier one of its name had.
+    /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has nothing.
     fn stored<T: Default>(
         &self,
         target: &Target<'_>,
@@ -89,7 +90,7 @@ impl Databases {
         let state = state::State::of(&*session, &address);
         let found = || {
             let exists = session.describe(&address.table)?.is_some() && state::exists(&mut *session)?;
-            if exists { read(&mut *session, &state) } else { Ok(T::default()) }
+            if exists && !state.was_emptied(&mut *session)? { read(&mut *session, &state) } else { Ok(T::default()) }
         };
         found().map_err(address.failed("read"))
     }
@@ -109,7 +110,11 @@ fn in_use<K: Ord, V>(all: &InUse<K, V>, key: K, new: impl FnOnce() -> Result<V, 
 
 impl Connector for Databases {
     fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        read::open(spec, &self.0, options)
+        self.read_until(spec, options, &AtomicBool::new(false))
+    }
+
+    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
+        read::open(spec, &self.0, options, interrupt)
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {

@@ -16,6 +16,7 @@ use runi_model::ir::Compression;
 use runi_model::sql::quote_name;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 
 /// The transaction in which the sources of a run are copied, so that all of them see the same state of a database.
@@ -38,13 +39,18 @@ impl Copied {
     }
 }
 
-pub(super) fn open(spec: &SourceSpec<'_>, shared: &Shared, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(super) fn open(
+    spec: &SourceSpec<'_>,
+    shared: &Shared,
+    options: &ReadOptions,
+    interrupt: &AtomicBool,
+) -> Result<OpenSource, EngineError> {
     let address = Address::of(spec.location)?;
     let site = shared.existing(&address)?.ok_or_else(|| address.missing(spec.name))?;
     let snapshot = in_use(&shared.snapshots, site.key.clone(), || Ok(Snapshot::default()))?;
     let mut kept = crate::lock(&snapshot);
     // After an error, the session is not put back.
-    let mut session = kept.take().map_or_else(|| shared.connect(&site, Access::Read), Ok)?;
+    let mut session = kept.take().map_or_else(|| shared.connect_until(&site, Access::Read, interrupt), Ok)?;
     let Some(mut relation) = session.describe(&address.table).map_err(address.failed("read"))? else {
         *kept = Some(session);
         return Err(address.missing(spec.name));
@@ -61,7 +67,7 @@ pub(super) fn open(spec: &SourceSpec<'_>, shared: &Shared, options: &ReadOptions
         Some(copied) => copied,
         None => {
             let directory = TempDirectory::create(&shared.root)?;
-            let copied = Arc::new(copy(&mut *session, &relation, columns, &from, directory).map_err(address.failed("read"))?);
+            let copied = Arc::new(copy(&mut *session, &relation, columns, &from, directory, interrupt).map_err(address.failed("read"))?);
             let mut copies = crate::lock(&shared.copies);
             copies.retain(|_, copied| copied.strong_count() > 0);
             copies.insert(key, Arc::downgrade(&copied));
@@ -81,6 +87,7 @@ fn copy(
     columns: Vec<(String, Option<DataType>)>,
     from: &str,
     directory: TempDirectory,
+    interrupt: &AtomicBool,
 ) -> io::Result<Copied> {
     let selected = |(column, (_, ty)): (&Column, &(_, Option<_>))| ty.as_ref().map_or(Ok("null".to_owned()), |_| session.selected(column));
     let selected = relation.columns.iter().zip(&columns).map(selected).collect::<io::Result<Vec<_>>>()?;
@@ -88,6 +95,9 @@ fn copy(
     // The file has no name, so nobody else can read it.
     let mut to = BufWriter::with_capacity(256 << 10, tempfile::tempfile_in(directory.path())?);
     session.query(&format!("select {} from {from}", selected.join(", ")), &mut |cells| {
+        if interrupt.load(Relaxed) {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
         to.write_all(&count.to_be_bytes())?;
         for (cell, (_, ty)) in cells.iter().zip(&columns) {
             let hex = cell.filter(|_| *ty == Some(DataType::BinaryView)).map(values::hex);

@@ -65,6 +65,11 @@ pub(super) trait Session: Debug + Send {
     /// `None` if the table does not exist.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>>;
 
+    /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are deleted.
+    fn follower(&mut self, _table: &TableName) -> io::Result<Option<String>> {
+        Ok(None)
+    }
+
     /// The name of a table in SQL.
     fn name(&self, table: &TableName) -> String;
 

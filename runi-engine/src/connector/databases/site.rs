@@ -12,6 +12,7 @@ use crate::source::SourceSpec;
 use runi_model::ir::{Format, Location, System, TableName, database};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// How long a session waits for the lock that another program has on a file.
@@ -48,10 +49,9 @@ impl Address {
         }
     }
 
-    /// The same for all spellings of the table's name.
+    /// What Runi's own tables call the table.
     pub(super) fn target(&self) -> String {
-        let name = self.table.to_string();
-        if self.system == System::MySql { name } else { name.to_ascii_lowercase() }
+        self.table.to_string()
     }
 
     /// A short name for a lock. A server has the same locks for all of its databases.
@@ -131,6 +131,11 @@ impl Shared {
 
     /// Starts a transaction. It waits while others have locked the file.
     pub(super) fn connect(&self, site: &Site, access: Access) -> Result<Box<dyn Session>, EngineError> {
+        self.connect_until(site, access, &AtomicBool::new(false))
+    }
+
+    /// The same, but it stops waiting when `interrupt` is set.
+    pub(super) fn connect_until(&self, site: &Site, access: Access, interrupt: &AtomicBool) -> Result<Box<dyn Session>, EngineError> {
         let failed = EngineError::io(if access == Access::Read { "read" } else { "write" }, &site.shown);
         let mut since = Instant::now();
         loop {
@@ -140,6 +145,9 @@ impl Shared {
             match self.try_connect(site, access)? {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
                 session => return session.map_err(failed),
+            }
+            if interrupt.load(Relaxed) {
+                return Err(EngineError::Interrupted);
             }
             if self.is_writing(site) {
                 // Another run of this process publishes, which may take long but will end.

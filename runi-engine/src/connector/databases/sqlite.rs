@@ -162,6 +162,15 @@ impl Session for Sqlite {
         Ok(Some(relation))
     }
 
+    fn follower(&mut self, table: &TableName) -> io::Result<Option<String>> {
+        let query = format!(
+            "select t.name from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f where t.type = 'table' and t.rootpage > 0 \
+             and f.\"table\" = {} collate nocase and f.on_delete not in ('NO ACTION', 'RESTRICT')",
+            literal(&table.name)
+        );
+        Ok(texts(self, &query)?.pop().map(|[name]| name))
+    }
+
     fn name(&self, table: &TableName) -> String {
         format!("main.{}", quote_name(&table.name))
     }

@@ -17,6 +17,9 @@ const POSITIONS: &str = "runi_positions";
 /// The series in [`POSITIONS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
 
+/// The series in [`POSITIONS`] that exists if Runi has left the table with rows.
+const HAS_ROWS: &str = "has rows";
+
 fn own(name: &str) -> TableName {
     TableName { schema: String::new(), name: name.to_owned() }
 }
@@ -82,6 +85,7 @@ pub(super) struct Logged {
 pub(super) struct State {
     /// As a literal.
     target: String,
+    table: String,
     loads: String,
     intervals: String,
     positions: String,
@@ -90,7 +94,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn of(session: &dyn Session, address: &Address) -> Self {
         let [loads, intervals, positions] = [LOADS, INTERVALS, POSITIONS].map(|name| session.name(&own(name)));
-        Self { target: literal(&address.target()), loads, intervals, positions }
+        Self { target: literal(&address.target()), table: session.name(&address.table), loads, intervals, positions }
     }
 
     /// The rows of one of the tables that belong to a series.
@@ -102,6 +106,20 @@ impl State {
     pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
         let mut tables = [&self.loads, &self.intervals, &self.positions].into_iter();
         tables.try_for_each(|table| session.define(&format!("delete from {table} where target = {}", self.target)))
+    }
+
+    /// Whether somebody else has removed all rows. The systems do not tell this from a new table with the name of a dropped one.
+    pub(super) fn was_emptied(&self, session: &mut dyn Session) -> io::Result<bool> {
+        Ok(self.position_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
+    }
+
+    /// Stores what [`State::was_emptied`] needs. It follows each change of the table.
+    pub(super) fn note_rows(&self, session: &mut dyn Session) -> io::Result<()> {
+        if has_row(session, &self.table)? {
+            self.store(session, &Position::new(HAS_ROWS.to_owned(), 1, &[]))
+        } else {
+            session.execute(&format!("delete from {}", self.rows(&self.positions, HAS_ROWS)))
+        }
     }
 
     /// The number of the last load, or 0.

@@ -44,11 +44,11 @@ impl Shared {
 
 impl Transaction {
     /// The transaction of a run in a database.
-    pub(super) fn of(shared: &Shared, site: &Site, run: &str) -> Result<Arc<Self>, EngineError> {
+    pub(super) fn of(shared: &Shared, site: &Site, run: &str, interrupt: &AtomicBool) -> Result<Arc<Self>, EngineError> {
         let transaction = in_use(&shared.transactions, (site.key.clone(), run.to_owned()), || Ok(Self::default()))?;
         // The outputs of a run are prepared one after the other.
         if !transaction.is_open.load(Relaxed) {
-            let session = shared.connect(site, Access::Write)?;
+            let session = shared.connect_until(site, Access::Write, interrupt)?;
             *crate::lock(&transaction.open) = Some(Open { session, endings: BTreeMap::new() });
             transaction.is_open.store(true, Relaxed);
         }

@@ -57,7 +57,7 @@ pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn 
     let site = shared.writable(&address)?;
     let claim = Claim::take(shared, &site, &address)?;
     if let Some(site) = shared.existing(&address)? {
-        let target = shared.connect(&site, Access::Read)?.describe(&address.table);
+        let target = shared.connect_until(&site, Access::Read, &spec.interrupt)?.describe(&address.table);
         target.and_then(|target| target.map_or(Ok(()), |target| changes.check(&target))).map_err(failed(spec.name, &address))?;
     }
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
@@ -99,7 +99,7 @@ impl StagedOutput for StagedTable {
     fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
         let Stage { shared, address, site, load, interrupt, transaction, claim, .. } = &mut self.stage;
         claim.check().map_err(address.failed("write"))?;
-        let transaction = transaction.insert(Transaction::of(shared, site, &load.run)?);
+        let transaction = transaction.insert(Transaction::of(shared, site, &load.run, interrupt)?);
         let prepared = transaction
             .change(load.id.clone(), |session| load.prepare(&mut Table::hold(session, address)?, batch, &shared.root, interrupt));
         prepared.map_err(failed(&load.sink, address))?;

@@ -29,7 +29,7 @@ const CONNECT: Duration = Duration::from_secs(15);
 const ANSWER: Duration = Duration::from_secs(60);
 
 pub(super) struct Connection {
-    /// `None` while it is dropped.
+    /// `None` after its end.
     conn: Option<Conn>,
     options: Opts,
     pub(super) is_mariadb: bool,
@@ -120,7 +120,7 @@ impl Connection {
     /// It is a prepared statement, because the server would round floats to six digits in the text of a result.
     pub(super) fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
         let conn = self.conn()?;
-        wait(async move {
+        let result = wait(async move {
             let mut rows = conn.exec_iter(sql, ()).await.map_err(failed)?;
             let mut numbers = vec![String::new(); rows.columns_ref().len()];
             while let Some(row) = rows.next().await.map_err(failed)? {
@@ -128,7 +128,12 @@ impl Connection {
                 each(&cells.collect::<io::Result<Vec<_>>>()?)?;
             }
             Ok(())
-        })
+        });
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Interrupted) {
+            // Before any other statement, the library would read the remaining rows.
+            self.conn = None;
+        }
+        result
     }
 }
 

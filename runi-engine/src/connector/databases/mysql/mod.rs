@@ -61,7 +61,8 @@ fn column([name, kind, whole, nullable, default, extra, collation, comment]: [St
         _ if kind == "year" => (whole, "smallint".to_owned()),
         _ if kind == "bit" && whole != "bit(1)" => (whole, "bigint unsigned".to_owned()),
         _ if kind == "set" => (whole, "text".to_owned()),
-        _ => (whole.clone(), whole),
+        _ if ["geom", "point", "linestring", "polygon"].iter().any(|shape| kind.contains(shape)) => (whole, "longblob".to_owned()),
+        _ => (whole.clone(), whole.replace(" unsigned zerofill", "")),
     };
     let extra = extra.to_ascii_lowercase();
     Column {
@@ -151,6 +152,15 @@ impl Session for MySql {
         let mut relation = Relation { columns, primary_key, unique: Vec::new(), is_read_only: (transactions != "YES").then_some(why) };
         relation.add_unique(&indexes);
         Ok(Some(relation))
+    }
+
+    fn follower(&mut self, table: &TableName) -> io::Result<Option<String>> {
+        let query = format!(
+            "select table_name from information_schema.referential_constraints where constraint_schema = database() and \
+             unique_constraint_schema = database() and referenced_table_name = {} and delete_rule not in ('NO ACTION', 'RESTRICT')",
+            literal(&table.name)
+        );
+        Ok(texts(self, &query)?.pop().map(|[name]| name))
     }
 
     fn name(&self, table: &TableName) -> String {
