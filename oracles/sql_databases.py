@@ -316,7 +316,7 @@ def untrusted_files(args, root):
         space.fails("does not run the code", "run", f"read-{system}", exit=4, HOME=str(root))
     space.sql("duckdb", f"drop view orders; create macro secret() as (select max(id) from read_csv('{root}/in.csv')); "
               "create table orders (id bigint, amount bigint); create view runi_loads as select secret() as number, 'orders' as target; "
-              "create table runi_positions (id int)")
+              "create table runi_positions (target text, series text, id int)")
     space.sql("sqlite", "drop view orders; create table orders (id, amount); create trigger t after insert on orders begin select 1;end")
     space.write("features/all.dsl", "Feature: All\n" + "".join(scenario(it, ORDERS, sinks("orders", "contract=Order", [it])) for it in SYSTEMS))
     space.fails("has a trigger", "run", "sqlite")
