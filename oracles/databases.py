@@ -342,6 +342,23 @@ def unique_keys(args, root):
         assert space.read(f"{table}.csv") == f"id,amount\n{expected}", space.read(f"{table}.csv")
 
 
+def foreign_keys(args, root):
+    """No sink makes a foreign key delete the rows of another table."""
+    sql("drop schema if exists tests cascade; create schema tests; create table tests.orders (id bigint primary key, amount bigint); "
+        "create table tests.items (id bigint references tests.orders on delete cascade); insert into tests.orders values (1, 5); "
+        "insert into tests.items values (1)")
+    contract = ORDERS.replace("@owner(tests)\n", "@owner(tests)\n  @key(id)\n", 1)
+    for mode, amount in [("overwrite", "5"), ("merge", "6")]:
+        sink = f'@sink(type=postgres, connection=shop, table="tests.orders", contract=Order, mode={mode})'
+        scenario = f'Feature: Load\n\nScenario: Load\n  @source(type=csv, path="in.csv", contract=Order) as orders\n  {sink}\n'
+        space = Workspace(args, root, {"contracts/order.contract": contract, "features/load.dsl": scenario, "in.csv": "id,amount\n1,6\n"})
+        if mode == "overwrite":
+            assert "tests.items" in space.run("run", exit=1)
+        else:
+            space.run("run")
+        assert sql("select amount from tests.orders join tests.items using (id)") == amount
+
+
 def days(args, root):
     """Days are loaded from one table into another, in any order and repeatedly, after changes. Only their rows are read."""
     sql("drop schema if exists tests cascade; create schema tests; create table tests.orders (id int primary key, amount int, at timestamptz); "
@@ -417,7 +434,7 @@ def main():
     parser.add_argument("tests", nargs="*")
     args = parser.parse_args()
     tests = [every_type, every_value, every_mode, refusals, kills, first_loads, kinds_of_tables, lost_transactions, strange_values, names]
-    for test in tests + [snapshots, unique_keys, days, other_machines, hashed_keys, contracts, encryption]:
+    for test in tests + [snapshots, unique_keys, foreign_keys, days, other_machines, hashed_keys, contracts, encryption]:
         if args.tests and test.__name__ not in args.tests:
             continue
         with tempfile.TemporaryDirectory() as directory:

@@ -33,6 +33,7 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// Creates the table or its new columns, and changes its rows.
     pub(super) fn make(&self, session: &Session, rows: StagedRows) -> Result<(), EngineError> {
+        self.check_foreign_keys(session)?;
         let table = self.table;
         let column = |column: &NewColumn| format!("{} {}", quote_name(&column.name), column.ty);
         let mut new = self.columns.iter().filter(|column| column.is_new).map(column);
@@ -59,6 +60,28 @@ impl Changes<'_> {
             session.execute(format!("analyze {table}"))?;
         }
         Ok(())
+    }
+
+    /// Refuses to delete rows and add them again if the server would then delete or change rows of another table.
+    fn check_foreign_keys(&self, session: &Session) -> Result<(), EngineError> {
+        if self.target.is_none() || *self.mode == WriteMode::Append || self.is_in_place() {
+            return Ok(());
+        }
+        let query = "select conrelid::regclass::text from pg_constraint where confrelid = to_regclass($1) and conrelid <> confrelid \
+                     and confdeltype in ('c', 'n', 'd') order by 1";
+        let Some(other) = session.query(query, &[&self.table.to_string()])?.pop() else { return Ok(()) };
+        let other: String = other.try_get(0).map_err(|error| session.failed(&error))?;
+        Err(session.refuses(format!(
+            "this mode deletes rows and adds them again, so a foreign key with `on delete` would delete or change rows of the table \
+             `{other}`; write `mode=merge`, with a unique key of the table as the `@key` of the contract"
+        )))
+    }
+
+    /// Whether a `merge` changes the rows that the table has already.
+    fn is_in_place(&self) -> bool {
+        let WriteMode::Replace { by, .. } = self.mode else { return false };
+        let is_key = |index: &Vec<String>| index.len() == by.len() && by.iter().all(|name| index.contains(name));
+        !by.is_empty() && self.target.is_some_and(|target| target.unique.iter().any(is_key))
     }
 
     /// Whether `copy` can write to the table itself, because all rows are added as they are.
@@ -111,11 +134,10 @@ impl Changes<'_> {
         match self.mode {
             WriteMode::Append => vec![self.insert("")],
             WriteMode::Replace { by, .. } if by.is_empty() => vec![format!("delete from {table}"), self.insert("")],
-            WriteMode::Replace { by, order, .. } => {
+            WriteMode::Replace { order, .. } => {
                 let is_newer = order.as_ref().map(|order| format!("t.{0} > s.{0}", quote_name(order)));
                 let not_newer = is_newer.map(|newer| format!(" and ({newer}) is not true")).unwrap_or_default();
-                let is_key = |index: &Vec<String>| index.len() == by.len() && by.iter().all(|name| index.contains(name));
-                if self.target.is_some_and(|target| target.unique.iter().any(is_key)) {
+                if self.is_in_place() {
                     return vec![self.merge(&same_key, &not_newer)];
                 }
                 let remains = if order.is_some() { format!("not exists (select from {table} t where {same_key})") } else { String::new() };
