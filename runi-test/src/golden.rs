@@ -17,6 +17,7 @@ use crate::synthetic::Rejected;
 use crate::table::{Row, Table, TableError};
 use arrow::datatypes::SchemaRef;
 use output::{Output, output};
+use runi_engine::source::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, NodeKind, Pipeline, SinkNode};
 use runi_model::text::plural;
@@ -34,7 +35,11 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, generated: Option<(
             NodeKind::Source(source) => Some(&source.location),
             NodeKind::Rows(_) | NodeKind::Query(_) => None,
         });
-        inputs.locations.insert(view.clone(), location(path, declared)?);
+        let mut input = location(path, declared)?;
+        // People write inputs in an editor, and other goldens write them too.
+        input.shape.encoding.take_if(|_| is_utf8(&root.join(path)));
+        input.shape.root.take_if(|_| Path::new(path).extension().is_some_and(|extension| extension == "jsonl"));
+        inputs.locations.insert(view.clone(), input);
     }
     if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
         inputs.before = Some(Before::read(root, path, sink)?);
@@ -147,6 +152,12 @@ fn repeated_key(table: &Table, schema: &SchemaRef, key: &[String]) -> Result<Opt
     }
     let mut seen = HashSet::new();
     Ok(keys.iter().position(|cells| !seen.insert(cells)).map(|at| (at, row_text(key.iter().zip(&keys[at])))))
+}
+
+/// Whether a file starts as UTF-8 does. UTF-16 has zero bytes, ISO-2022 has escapes, and `0xFF` stands for invalid bytes.
+fn is_utf8(file: &Path) -> bool {
+    file.is_file()
+        && detect_text(file).is_ok_and(|text| text.encoding.is_none() && !text.start.iter().any(|byte| matches!(byte, 0 | 0x1B | 0xFF)))
 }
 
 /// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.

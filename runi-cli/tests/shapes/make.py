@@ -148,3 +148,24 @@ for encoding, name in [("WINDOWS-1252", "Zoë €"), ("UTF-16", "Zoë 😀"), ("
     rows = f'id,name\n1,"{name}"\n' if "," in name else f"id,name\n1,{name}\n"
     with open(f"{encoding.lower()}.csv", "wb") as file:
         subprocess.run(["iconv", "-f", "UTF-8", "-t", encoding], input=rows.encode(), stdout=file, check=True)
+
+# Sheets whose header is hard to find: their rows, and their merged areas.
+NAMES, RECORDS = ["id", "name", "amount"], [[n, f"n{n}", n * 1.5] for n in range(1, 6)]
+HEADERS = {
+    "remark": ([["Report", "by Ann", "draft"], [], NAMES, *RECORDS, [], ["Total", None, 22.5]], []),
+    "dated": ([["Exported", datetime(2026, 1, 2), "Ann"], NAMES, *RECORDS], []),
+    "index": ([[None, "name", "amount"], *RECORDS], []),
+    "unmerged": ([["id", "sold", None], [None, "name", "amount"], *RECORDS], []),
+    "group": ([[None, "sold"], NAMES, *RECORDS], ["B1:C1"]),
+    "texts": ([["name", None, "city"], ["Ann", "x", "Rome"], ["Bo", "y", "Oslo"]], ["A1:B1"]),
+    "values": ([["at", "typed", "stored"], [datetime(2026, 1, 1), "1.234,50", 2.5], [datetime(2026, 1, 1, 9), 7.5, 4.25]], []),
+}
+book = openpyxl.Workbook()
+book.remove(book.active)
+for name, (rows, areas) in HEADERS.items():
+    sheet = book.create_sheet(name)
+    for row in rows:
+        sheet.append(row)
+    for area in areas:
+        sheet.merge_cells(area)
+book.save("headers.xlsx")

@@ -244,11 +244,16 @@ fn lost_labels(labeled: &LabeledEndpoint<'_>, is_sink: bool, reader: &Reader<'_>
             ColumnMatch::Unknown => {
                 let (written_as, read_as) = (from.format, source.format);
                 let action = if is_sink { "written" } else { "read elsewhere" };
+                // A layout does not know the values of its arguments.
+                let same = match written_as {
+                    RecordFormat::Shaped(_) => format!("with the `type=` and the arguments with which it is {action}"),
+                    _ => format!("as {written_as}"),
+                };
                 problem = problem
                     .with_note(format!(
                         "the data is {action} as {written_as} and read here as {read_as}, so any column may contain any of its values"
                     ))
-                    .with_help(format!("read it as {written_as}, or label every field of `{}`", contract.name));
+                    .with_help(format!("read it {same}, or label every field of `{}`", contract.name));
             }
         }
         found.push(problem);

@@ -44,7 +44,7 @@ fn another_layout_does_not_remove_labels() {
         space.runi(&["check"])
     };
     with_other("sheet=\"Times\"").exits(0);
-    with_other("sheet=\"sales\", range=\"A3\"").exits(1).stderr_has(&["`Person.mail`"]);
+    with_other("sheet=\"sales\", range=\"A3\"").exits(1).stderr_has(&["`Person.mail`", "read it with the `type=`"]);
 }
 
 #[test]
@@ -81,4 +81,40 @@ fn a_changed_argument_is_a_change_and_is_not_emitted() {
     space.replace("features/copy.dsl", "@source(type=csv", "@source(type=csv, encoding=\"latin-1\"");
     space.runi(&["diff", "HEAD"]).stdout_has(&["`encoding` is now `latin-1`"]);
     space.runi(&["compile", "--emit", "sql", "--dialect", "duckdb"]).exits(1).stderr_has(&["E1701", "`encoding=`"]);
+}
+
+#[test]
+fn gen_tells_a_header_from_remarks_and_says_what_it_chose() {
+    let space = Space::empty();
+    space.write("a.xlsx", file("headers.xlsx"));
+    for (sheet, parts) in [
+        ("remark", ["range=\"A3\"` in", "row 10 looks like a total"]),
+        ("dated", ["range=\"A2\"` in", "the header seems to be in row 2;"]),
+        ("index", ["sheet=\"index\"` in", "columns without a name are not read: A"]),
+        ("unmerged", ["\"unmerged\", header=2` in", "rows 1 and 2"]),
+        ("group", ["\"group\", header=2` in", "A.sold amount:"]),
+        ("texts", ["sheet=\"texts\"` in", "A.city:"]),
+        ("values", ["decimal_separator=\",\"", "thousands=\".\""]),
+    ] {
+        space.runi(&["contract", "gen", "a.xlsx", "--sheet", sheet, "--out", "-"]).exits(0).stderr_has(&parts);
+    }
+    space.runi(&["contract", "gen", "a.xlsx", "--sheet", "values", "--out", "-"]).stdout_has(&["timestamp", "typed   float64"]);
+    space.write("b.csv", "Bank export\nAccount;123;\n\nat;sum;who\n01.02.2026 9:05;1,50;a\n13.02.2026;2,50;b\n");
+    space.runi(&["contract", "gen", "b.csv", "--out", "-"]).stderr_has(&["delimiter=\";\"", "skip=3"]).stdout_has(&["timestamp"]);
+}
+
+#[test]
+fn the_input_of_a_golden_can_be_plain() {
+    for (name, source, input, data) in [
+        ("a.csv", "type=csv, encoding=\"latin-1\"", "in.csv", "id,name\n1,Zoë\n".as_bytes()),
+        ("a.csv", "type=csv, encoding=\"latin-1\"", "in.csv", b"id,name\n1,Zo\xEB\n".as_slice()),
+        ("a.json", "type=json, root=\"data\"", "in.jsonl", "{\"id\":1,\"name\":\"Zoë\"}\n".as_bytes()),
+    ] {
+        let space = copy(name, "", source, "");
+        space.write(&format!("golden/{input}"), data);
+        space.write("golden/out.csv", "id,name\n1,Zoë\n");
+        let golden = format!("  @golden(input=\"golden/{input}\", output=\"golden/out.csv\")\n");
+        space.write("features/copy.dsl", space.text("features/copy.dsl") + &golden);
+        space.runi(&["test"]).exits(0);
+    }
 }

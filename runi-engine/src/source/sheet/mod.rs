@@ -4,17 +4,19 @@
 //! workbook, ods   the cells of a sheet, row by row
 //! table           the range, merged cells, and the header
 //! value           the text of a cell, for the type of its field
+//! detect          the arguments that `runi contract gen` proposes
 //! ```
 //!
 //! The rows become lines of text, so that they are converted, quarantined and replayed like those of CSV. Each row of the sheet is one line,
 //! and tabs separate its cells, which have the escapes of JSON.
 
+mod detect;
 mod ods;
 mod table;
 mod value;
 mod workbook;
 
-pub use table::{DetectedSheet, detect_sheet};
+pub use detect::{DetectedSheet, detect_sheet};
 pub(super) use value::is_error;
 
 use super::cell::{Cell, Kind};

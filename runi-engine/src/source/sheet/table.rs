@@ -2,31 +2,28 @@
 
 use super::value::{Texts, Value};
 use super::workbook::{SheetCell, Workbook};
-use super::{LONG_ROW, MAX_FILE, MAX_ROW, Plan, Problem, with_workbook};
-use crate::connector::DataFile;
-use crate::error::EngineError;
-use crate::source::{SourceSpec, text};
+use super::{LONG_ROW, MAX_ROW, Plan, Problem};
+use crate::source::SourceSpec;
 use arrow::datatypes::DataType;
-use runi_model::ir::{CellRange, Compression, Merged, Notation, SHEET_COLUMNS, Sheet};
+use runi_model::ir::{Merged, Notation, SHEET_COLUMNS, Sheet};
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// The size at which lines are passed on.
 const PART: usize = 1 << 18;
 
 /// A cell of a row.
-struct Found<'a> {
-    value: &'a Value,
+pub(super) struct Found<'a> {
+    pub(super) value: &'a Value,
     /// Whether the value is that of another cell of a merged area.
-    is_copy: bool,
+    pub(super) is_copy: bool,
     /// The last row that the cell covers.
     last_row: u32,
 }
 
-type Row<'a> = BTreeMap<u32, Found<'a>>;
+pub(super) type Row<'a> = BTreeMap<u32, Found<'a>>;
 
 /// Calls `each` with the cells in the range of each row that has any, until it returns `false`.
-fn walk(
+pub(super) fn walk(
     workbook: &mut Workbook,
     sheet: &Sheet,
     merged: Merged,
@@ -142,49 +139,4 @@ pub(super) fn lines(workbook: &mut Workbook, plan: &Plan, send: &mut dyn FnMut(V
     })?;
     send(part);
     Ok(())
-}
-
-/// Where the table of a workbook probably is.
-#[derive(Debug)]
-pub struct DetectedSheet {
-    pub sheet: Sheet,
-    /// The names of the other sheets that are not hidden.
-    pub others: Vec<String>,
-}
-
-/// Finds the header below titles and remarks. Without a `name`, it chooses the first sheet that is not hidden.
-///
-/// # Errors
-/// When the workbook cannot be read, or does not have the sheet.
-pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, EngineError> {
-    const ROWS: usize = 50;
-    struct Seen {
-        number: u32,
-        /// The number of cells with a value, without and with those that merged areas cover.
-        own: usize,
-        covered: usize,
-        is_text: bool,
-    }
-    let file = DataFile::local(path.to_path_buf(), path.to_string_lossy().into_owned(), Compression::Auto)?;
-    let sheet = Sheet { name: name.map(str::to_owned), ..Sheet::default() };
-    with_workbook(("sample", &file.name, &sheet), text::whole("sample", &file, MAX_FILE + 1)?, |workbook| {
-        let mut rows: Vec<Seen> = Vec::new();
-        walk(workbook, &sheet, Merged::Fill, &mut |number, row| {
-            let own = row.values().filter(|found| !found.is_copy).count();
-            rows.push(Seen { number, own, covered: row.len(), is_text: row.values().all(|found| matches!(found.value, Value::Text(_))) });
-            Ok(rows.len() < ROWS)
-        })?;
-        let width = rows.iter().map(|row| row.own).max().unwrap_or(0);
-        let at = rows.iter().position(|row| row.own >= width.min(2) && row.covered * 3 > width * 2).unwrap_or(0);
-        let (mut found, mut others) = (sheet.clone(), workbook.visible_sheets()?);
-        if let Some(first) = rows.get(at) {
-            let is_second = |next: &Seen| first.covered > first.own && next.number == first.number + 1 && next.is_text;
-            found.header += u8::from(rows.get(at + 1).is_some_and(is_second));
-            found.range = CellRange { first_row: if at > 0 { first.number } else { 0 }, ..CellRange::ALL };
-        }
-        // The order of several sheets changes more easily than their names.
-        found.name = found.name.or_else(|| others.first().filter(|_| others.len() > 1).cloned());
-        others.retain(|other| found.name.as_ref().is_some_and(|name| name.to_lowercase() != other.to_lowercase()));
-        Ok(DetectedSheet { sheet: found, others })
-    })
 }

@@ -35,6 +35,7 @@ pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result
                     quoted_list(&detected.others)
                 ));
             }
+            found.remarks.extend(detected.remarks);
             found.location.format = ir::Format::Spreadsheet(detected.sheet);
             found.add_notation(path)?;
         }
@@ -49,9 +50,10 @@ pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result
             } else {
                 // Excel takes the delimiter from such a line.
                 let stated = text.start.strip_prefix(b"sep=").and_then(|rest| rest.first().copied());
-                found.location.shape.skip = stated.is_some().into();
-                found.location.format =
-                    ir::Format::Csv(Csv { delimiter: stated.unwrap_or_else(|| delimiter(&text.start)), ..Csv::default() });
+                let (skip, delimiter) =
+                    stated.map(|stated| (1, stated)).or_else(|| below_title(&text.start)).unwrap_or_else(|| (0, delimiter(&text.start)));
+                found.location.shape.skip = skip;
+                found.location.format = ir::Format::Csv(Csv { delimiter, ..Csv::default() });
                 found.add_notation(path)?;
             }
         }
@@ -62,22 +64,20 @@ pub(super) fn detect(format: Format, path: &Path, sheet: Option<&str>) -> Result
 impl Detected {
     /// Chooses the separators and the order of dates that the first batch of rows proves.
     fn add_notation(&mut self, path: &Path) -> Result<(), ImportError> {
-        let (location, root) = (&self.location, path.parent().unwrap_or(path));
-        let spec = SourceSpec { name: "sample", location, contract: None, root, read_before: None, needed: &[], key: None };
-        let source = Connectors::default().read(&spec, &ReadOptions::default())?;
-        let Some(decoded) = source.reader.next()?.map(|mut piece| piece.next_batch()).transpose()?.flatten() else { return Ok(()) };
-        let texts = decoded.rows.batch.columns().iter().filter_map(|column| column.as_string_view_opt());
-        let columns: Vec<Vec<&str>> =
-            texts.map(|texts| texts.iter().flatten().filter(|text| !NULL_WORDS.contains(text)).collect()).collect();
-        let plain = location.notation();
+        let (plain, columns) = (self.location.notation(), first_texts(&self.location, path)?);
+        // The numbers of a sheet get the stated separator, so only its texts prove one.
+        let mut other = self.location.clone();
+        other.shape.notation.decimal_comma = true;
+        let with_comma = if plain.is_sheet { first_texts(&other, path)? } else { columns.clone() };
+        let texts = |notation: &Notation| if notation.decimal_comma { &with_comma } else { &columns };
         let is_number = |notation: &Notation, text: &str| notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok());
         let is_date = |notation: &Notation, text: &str| notation::timestamp(notation, text).is_some();
-        let fits = |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[&str]| {
+        let fits = |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[String]| {
             !column.is_empty() && column.iter().all(|text| reads(notation, text))
         };
         // `1,234` fits both notations, so it proves neither.
         let proves = |reads: &dyn Fn(&Notation, &str) -> bool, one: &Notation, other: &Notation| {
-            columns.iter().any(|column| fits(reads, one, column) && !fits(reads, other, column))
+            texts(one).iter().zip(texts(other)).any(|(own, others)| fits(reads, one, own) && !fits(reads, other, others))
         };
         let [comma, point] =
             [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation { decimal_comma, thousands: Some(c), ..plain.clone() });
@@ -96,7 +96,7 @@ impl Detected {
             (false, true) => Some(DateOrder::Mdy),
             _ => None,
         };
-        let is_open = |column: &Vec<&str>| {
+        let is_open = |column: &Vec<String>| {
             fits(&is_date, &dmy, column) && column.iter().any(|text| notation::timestamp(&dmy, text) != notation::timestamp(&mdy, text))
         };
         if found.date_order.is_none() && columns.iter().any(is_open) {
@@ -104,31 +104,69 @@ impl Detected {
                           and write `date_order=dmy` or `date_order=mdy` in the source";
             self.remarks.push(remark.to_owned());
         }
-        let rewrite = |column: &Vec<&str>| match () {
+        let rewrite = |column: &Vec<String>| match () {
             () if (found.decimal_comma || found.thousands.is_some()) && fits(&is_number, &found, column) => {
                 Some(notation::number as Rewrite)
             }
-            () => fits(&is_date, &found, column).then_some(notation::timestamp as Rewrite),
+            () if !fits(&is_date, &found, column) => None,
+            () if column.iter().any(|text| text.contains(':')) => Some(whole_timestamp as Rewrite),
+            () => Some(notation::timestamp as Rewrite),
         };
-        self.rewrites = columns.iter().map(rewrite).collect();
+        self.rewrites = texts(&found).iter().map(rewrite).collect();
         self.location.shape.notation = found;
         Ok(())
     }
+}
+
+/// The cells of each column in the first batch of rows, without those that may mean null.
+fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
+    let root = path.parent().unwrap_or(path);
+    let spec = SourceSpec { name: "sample", location, contract: None, root, read_before: None, needed: &[], key: None };
+    let source = Connectors::default().read(&spec, &ReadOptions::default())?;
+    let Some(decoded) = source.reader.next()?.map(|mut piece| piece.next_batch()).transpose()?.flatten() else { return Ok(Vec::new()) };
+    let texts = decoded.rows.batch.columns().iter().filter_map(|column| column.as_string_view_opt());
+    Ok(texts.map(|texts| texts.iter().flatten().filter(|text| !NULL_WORDS.contains(text)).map(str::to_owned).collect()).collect())
+}
+
+/// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at midnight.
+fn whole_timestamp(notation: &Notation, text: &str) -> Option<String> {
+    let text = notation::timestamp(notation, text)?;
+    let rest = "2026-01-01T00:00:00".get(text.len()..).unwrap_or_default();
+    Some(text + rest)
+}
+
+/// The number of lines above the header, and the delimiter, if the text starts with a title. Those lines have fewer values than the header,
+/// whose cells are all names, and the next line has a number or a date.
+fn below_title(text: &[u8]) -> Option<(u32, u8)> {
+    let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').take(30).collect();
+    let is_value = |cell: &&[u8]| cell.iter().any(u8::is_ascii_digit) && !cell.iter().any(u8::is_ascii_alphabetic);
+    (1..lines.len()).find_map(|skip| {
+        let (above, [header, record, ..]) = lines.split_at_checked(skip)? else { return None };
+        let delimiter = delimiter(header);
+        let (names, record) = (cells(header, delimiter), cells(record, delimiter));
+        let values = |line: &[u8]| cells(line, delimiter).iter().filter(|cell| !cell.is_empty()).count();
+        let has_names = names.len() > 1 && names.iter().all(|name| !name.is_empty() && !is_value(name));
+        let is_title = values(above.first()?) * 3 <= names.len() * 2 && above.iter().all(|line| values(line) < names.len());
+        (has_names && is_title && record.len() == names.len() && record.iter().any(is_value))
+            .then_some((u32::try_from(skip).ok()?, delimiter))
+    })
+}
+
+/// The cells of a line, with their quotes.
+fn cells(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
+    let mut quoted = false;
+    let ends_cell = |byte: &u8| {
+        quoted ^= *byte == b'"';
+        *byte == delimiter && !quoted
+    };
+    line.split(ends_cell).map(<[u8]>::trim_ascii).collect()
 }
 
 /// The character that separates the cells of the first line.
 fn delimiter(text: &[u8]) -> u8 {
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
     // The comma wins a tie, since `max_by_key` returns the last maximum.
-    let mut counts = [(b'|', 0_usize), (b'\t', 0), (b';', 0), (b',', 0)];
-    let mut quoted = false;
-    for byte in line {
-        quoted ^= *byte == b'"';
-        if let Some((_, count)) = counts.iter_mut().find(|(delimiter, _)| delimiter == byte && !quoted) {
-            *count += 1;
-        }
-    }
-    counts.into_iter().max_by_key(|(_, count)| *count).map_or(b',', |(delimiter, _)| delimiter)
+    [b'|', b'\t', b';', b','].into_iter().max_by_key(|delimiter| cells(line, *delimiter).len()).unwrap_or(b',')
 }
 
 /// The root of the records in the start of a JSON file: the array of objects with the most bytes. `None` for JSON lines.
