@@ -1,13 +1,14 @@
-"""Replays a day of events as a stream, and kills Runi again and again. Called by `.ci/streams`.
+"""Replays hours of events as a stream, and kills Runi again and again. Called by `.ci/streams`.
 
-The events have duplicates, invalid values and late rows, and get a new column at noon. In the end, a Delta table, a table of PostgreSQL and a
-directory of Parquet files must each be equal to one query of DuckDB over all events that were not late.
+The events have duplicates, invalid values and late rows, and get a new column halfway. In the end, Delta tables on the disk and in S3,
+a table of PostgreSQL and a directory of Parquet files must each be equal to one query of DuckDB over all events that were not late.
 """
 
 import argparse
 import csv
 import io
 import json
+import os
 import random
 import select
 import shutil
@@ -18,7 +19,9 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import duckdb
-from deltalake import DeltaTable
+
+from buckets import S3
+from workspace import delta
 
 CONTRACT = """Contract: Click
   @version(1.0.0)
@@ -33,6 +36,18 @@ CONTRACT = """Contract: Click
   amount  int64      @range(min=0, max=1000)
 """
 
+COUNT = """Contract: Count
+  @version(1.0.0)
+  @owner(tests)
+  @key(window_start, page)
+
+  window_start timestamp  @required
+  page         string     @required
+  clicks       int64
+  visitors     int64
+  amount       int64
+"""
+
 FEATURE = """Feature: Clicks
 
 Scenario: Count
@@ -41,7 +56,8 @@ Scenario: Count
   @step(name=Count)
     @do select window_start, page, count(*) as clicks, count(distinct visitor) as visitors, sum(amount) as amount
         from clicks group by window_start, page
-  @sink(type=delta, path="out/table", name=table, mode=append)
+  @sink(type=delta, path="out/merged", name=merged, contract=Count, mode=merge)
+  @sink(type=delta, path="s3://bucket/counts", name=bucket, mode=append)
   @sink(type=parquet, path="out/files", name=files, mode=append)
   @sink(type=postgres, connection=shop, table="public.counts", name=database, mode=append)
   @sink(type=delta, path="out/invalid", on=invalid, mode=append)
@@ -53,7 +69,7 @@ from (select distinct id, page, visitor, "at"::timestamp as "at", amount from re
 where amount >= 0 and id not in (select unnest($late)) group by all
 """
 
-FILES, EVENTS = 24, 300
+FILES, EVENTS = 12, 300
 
 
 def hour(number, draw):
@@ -73,8 +89,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runi", required=True)
     parser.add_argument("--url", required=True)
+    parser.add_argument("--endpoint", required=True)
     parser.add_argument("--seed", type=int, default=1)
     args = parser.parse_args()
+    bucket = S3(args.endpoint)
+    os.environ.update(bucket.settings)
     draw, events = random.Random(args.seed), []
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory)
@@ -83,6 +102,7 @@ def main():
         settings = f'[workspace]\nname = "streams"\nedition = "2026"\n\n[env.dev.connections.shop]\nurl = "{args.url}"\npassword = "secret://shop/password"\n'
         (root / "Runi.toml").write_text(settings + '\n[env.dev.secrets]\n"secret://shop/password" = { env = "PGPASSWORD" }\n')
         (root / "contracts/click.contract").write_text(CONTRACT)
+        (root / "contracts/count.contract").write_text(COUNT)
         (root / "features/clicks.dsl").write_text(FEATURE)
 
         def arrive(number):
@@ -110,7 +130,7 @@ def main():
                 shutil.rmtree(root / ".runi")
         subprocess.run([args.runi, "run", "--close", "--wait"], cwd=root, check=True, stdout=subprocess.DEVNULL)
 
-        quarantine = DeltaTable(root / "out/invalid").to_pyarrow_table().to_pylist()
+        quarantine = delta(root / "out/invalid").to_pylist()
         late = [json.loads(row["record"])["id"] for row in quarantine if row["rules"] == ["late"]]
         assert late and max(late) < 0, late
         places = [(row["file"], row["row"]) for row in quarantine]
@@ -123,7 +143,8 @@ def main():
         expected = texts(duckdb.execute(EXPECTED, {"files": f"{root}/inbox/*.jsonl", "late": late}).fetchall())
         copied = subprocess.run(["psql", "-c", "copy counts to stdout csv"], check=True, capture_output=True, text=True).stdout
         found = {
-            "Delta": (row.values() for row in DeltaTable(root / "out/table").to_pyarrow_table().to_pylist()),
+            "Delta": (row.values() for row in delta(root / "out/merged").to_pylist()),
+            "S3": (row.values() for row in delta("s3://bucket/counts", bucket.reader).to_pylist()),
             "Parquet": duckdb.read_parquet(f"{root}/out/files/*.parquet").fetchall(),
             "PostgreSQL": csv.reader(io.StringIO(copied)),
         }

@@ -38,10 +38,7 @@ fn escape(path: &str) -> Option<&str> {
 
 /// The newest version of a table. `None` if there is no table at this path or address.
 pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
-    let mut table = match address(table) {
-        Some(address) => connect(address, &url(table)?)?,
-        None => DeltaTableBuilder::from_url(url(table)?)?.build()?,
-    };
+    let mut table = unloaded(table)?;
     if !table.verify_deltatable_existence().await? {
         return Ok(None);
     }
@@ -54,6 +51,14 @@ pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
         )));
     }
     Ok(Some(table))
+}
+
+/// A table whose log is not read yet.
+pub(crate) fn unloaded(table: &Path) -> DeltaResult<DeltaTable> {
+    match address(table) {
+        Some(address) => connect(address, &url(table)?),
+        None => DeltaTableBuilder::from_url(url(table)?)?.build(),
+    }
 }
 
 fn connect(address: &str, url: &Url) -> DeltaResult<DeltaTable> {

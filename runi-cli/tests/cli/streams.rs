@@ -4,6 +4,7 @@ mod commands;
 mod equal;
 mod log;
 mod refused;
+mod tables;
 mod watermarks;
 
 use crate::support::Space;

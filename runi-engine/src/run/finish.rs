@@ -285,7 +285,9 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
     stages
         .filter_map(|stage| {
             let contract = &stage.contract.as_ref()?.stage;
-            let age = contract.age(context)?;
+            // All rows of a stream may still wait for their windows.
+            let is_stream = context.stream.as_ref().is_some_and(|stream| stream.has_source(stage.id));
+            let age = contract.age(context).filter(|age| !is_stream || age.observed_ms.is_some())?;
             let column = contract.binding.contract.freshness.as_ref().map(|freshness| freshness.column.as_str());
             let is_sensitive =
                 pipeline.nodes.iter().any(|node| node.id == stage.id && node.sensitive.iter().any(|name| Some(&**name) == column));

@@ -158,7 +158,7 @@ impl Start {
         };
         let refilled =
             pipeline.sinks.iter().filter(|sink| self.reads_all && sink.route != Route::Invalid).map(|sink| sink.name.clone()).collect();
-        Ok(PositionChange { start: self.id, found: self.found.clone(), refilled, is_idle, next })
+        Ok(PositionChange { start: self.id, found: self.found.clone(), refilled, is_idle, is_stream: false, next })
     }
 
     /// What a run has read for the first time.

@@ -10,6 +10,7 @@ use super::meter::Meter;
 use super::output::Output;
 use super::sink_stage::SinkStage;
 use super::step_stage::StepStage;
+use super::stream::Repeated;
 use crate::error::EngineError;
 use crate::lock;
 use crate::rows::{CellFailures, Malformed, Rows};
@@ -188,8 +189,10 @@ impl Tree {
                 }
             }
         }
-        if !malformed.is_empty() {
-            root.meter.add_input(malformed.len());
+        root.meter.add_input(malformed.len());
+        if root.contract.as_ref().is_some_and(|contract| matches!(contract.stage.repeated, Some(Repeated::All))) {
+            root.meter.add_repeated(malformed.len());
+        } else if !malformed.is_empty() {
             root.meter.add_quarantined(malformed.len());
             root.meter.add_malformed(malformed.len());
             let binding = root.contract.as_ref().map(|contract| &*contract.stage.binding);

@@ -40,6 +40,8 @@ pub struct PositionChange {
     pub(crate) refilled: BTreeSet<String>,
     /// Whether nothing is new, and no sink has got a row.
     pub(crate) is_idle: bool,
+    /// Whether the next batch may follow within a second.
+    pub(crate) is_stream: bool,
     /// `None` if the run has read the same as the one before.
     pub(crate) next: Option<NewPosition>,
 }

@@ -174,6 +174,14 @@ impl Rules<'_, '_, '_> {
         let keeps_last =
             |columns: &[String]| contract.keys.iter().any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast);
         let is_merged = |columns: &[String]| mode == Mode::Merge && node.mode.key() == columns && keeps_last(columns);
+        let merged = contract.keys.iter().find(|key| is_merged(&key.columns) && !self.is_bounded(flow, &key.columns));
+        // Windows change the order of the rows.
+        if let Some(key) = merged.filter(|key| key.order.is_none() && self.streaming.kind().is_some()) {
+            let columns = key.columns.join(", ");
+            let help =
+                format!("name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`", contract.name);
+            refuse("which row of a key is the last would depend on how the windows fall into batches", &help);
+        }
         self.contract(contract, sink.range, &|key| self.is_bounded(flow, key) || is_merged(key));
     }
 }

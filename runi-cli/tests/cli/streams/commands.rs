@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 const FEATURE: &str = "features/stream.dsl";
 
-fn arrive(space: &Space, name: &str, seconds: &[u64]) {
+pub fn arrive(space: &Space, name: &str, seconds: &[u64]) {
     space.write("events/.new", seconds.iter().map(|second| event(*second, "ann", *second, 1) + "\n").collect::<String>());
     std::fs::rename(space.path("events/.new"), space.path(&format!("events/{name}.jsonl"))).unwrap();
 }

@@ -14,6 +14,7 @@ const SINK: &str = r#"@sink(type=delta, path="out/rows", mode=append)"#;
 fn check(cases: Vec<(&str, Vec<String>)>) {
     let space = space(&[SINK]);
     space.write("contracts/keyed.contract", "Contract: Keyed\n  @key(id)\n  id  int64\n  at  timestamp(UTC)\n");
+    space.write("contracts/last.contract", "Contract: Last\n  @key(id, duplicates=keep_last)\n  id  int64\n");
     for (at, (_, lines)) in cases.iter().enumerate() {
         let text = scenario(&format!("Case {at}"), &lines.iter().map(String::as_str).collect::<Vec<_>>());
         space.write(&format!("features/{at}.dsl"), format!("Feature: Case {at}\n\n{}", text.replace("out/", &format!("out/{at}-"))));
@@ -81,7 +82,12 @@ fn a_select_only_combines_rows_of_one_window() {
 #[test]
 fn sinks_keys_and_tags_fit_a_stream() {
     let count = |column: &str| format!("@step(name=Count)\n  @do select {column}, count(*) as n from input group by 1");
-    let cases: [(&str, &[&str]); 12] = [
+    let cases: [(&str, &[&str]); 14] = [
+        ("", &["@step(name=Ids)\n  @do select id from events", r#"@sink(type=delta, path="out/rows", mode=merge, contract=Last)"#]),
+        (
+            "E0221",
+            &[MINUTE, "@step(name=Ids)\n  @do select id from events", r#"@sink(type=delta, path="out/rows", mode=merge, contract=Last)"#],
+        ),
         ("", &[MINUTE, "@step(name=Name)\n  @do rename window_start to begins", &count("begins"), SINK]),
         ("", &[MINUTE, r#"@sink(type=delta, path="out/rows", mode=replace, by=window_start)"#]),
         ("E0220", &[MINUTE, "@step(name=Move)\n  @do window_start = date_trunc('day', at)", &count("window_start"), SINK]),

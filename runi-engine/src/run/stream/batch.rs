@@ -24,6 +24,8 @@ pub(super) type StagedOutputs = Vec<(String, Staged)>;
 
 pub(crate) struct StreamBatch {
     sources: Vec<SourceBatch>,
+    /// The tables that are as the last batch has found them.
+    unchanged: Vec<NodeId>,
     pub(crate) record: StreamRecord,
     pub(super) change: PositionChange,
     files: Files,
@@ -70,23 +72,36 @@ impl Rejection {
     }
 }
 
-/// The rows of a source that an earlier batch has had too, because windows overlap or a join needs them again.
+/// The rows of a source that an earlier batch has had too.
 #[derive(Debug, Clone)]
-pub(crate) struct Repeated {
-    pub(super) column: String,
-    /// In microseconds.
-    pub(super) before: i64,
+pub(crate) enum Repeated {
+    /// Windows overlap, or a join needs the rows again. The time is in microseconds.
+    Before { column: String, before: i64 },
+    /// The source is a table that has not changed.
+    All,
 }
 
 impl Repeated {
     pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<BooleanBuffer, EngineError> {
-        Ok(times(batch, &self.column)?.0.into_iter().map(|time| time != UNTIMED && time < self.before).collect())
+        let Self::Before { column, before } = self else { return Ok(BooleanBuffer::new_set(batch.num_rows())) };
+        Ok(times(batch, column)?.0.into_iter().map(|time| time != UNTIMED && time < *before).collect())
     }
 }
 
 impl StreamBatch {
-    pub(super) fn new(sources: Vec<SourceBatch>, record: StreamRecord, change: PositionChange, files: Files) -> Self {
-        Self { sources, record, change, files, is_logged: true }
+    pub(super) fn new(
+        sources: Vec<SourceBatch>,
+        unchanged: Vec<NodeId>,
+        record: StreamRecord,
+        change: PositionChange,
+        files: Files,
+    ) -> Self {
+        Self { sources, unchanged, record, change, files, is_logged: true }
+    }
+
+    /// Whether this source is a stream.
+    pub(crate) fn has_source(&self, node: NodeId) -> bool {
+        self.sources.iter().any(|source| source.node == node)
     }
 
     /// `None` for a source that each batch reads as a whole.
@@ -95,6 +110,9 @@ impl StreamBatch {
     }
 
     pub(crate) fn repeated(&self, node: NodeId) -> Option<Repeated> {
+        if self.unchanged.contains(&node) {
+            return Some(Repeated::All);
+        }
         self.sources.iter().find(|source| source.node == node)?.repeated.clone()
     }
 

@@ -153,7 +153,7 @@ impl<'p> Stream<'p> {
             return Ok(None);
         }
         let is_logged = commits && (!follows || self.logged.is_none_or(|logged| logged.elapsed() >= HEARTBEAT));
-        let (pipeline, mut batch) = open.release(pipeline, &cuts, before, commits)?;
+        let (pipeline, mut batch) = open.release(pipeline, options, &cuts, before, commits)?;
         batch.is_logged = is_logged;
         Ok(Some((pipeline, Arc::new(batch))))
     }
@@ -169,7 +169,9 @@ impl<'p> Open<'p> {
         let limits = Limits::new(options, stream.sources.len());
         let mut sources = Vec::new();
         for (source, stored) in stream.sources.iter().zip(state.sources) {
-            sources.push(Source::open(pipeline, source, stream.window.as_ref(), stored, limits, options)?);
+            let mut source = Source::open(pipeline, source, stream.window.as_ref(), stored, limits, options)?;
+            source.check_repeatable(&outputs.replaced, options.stream.accepts_gaps)?;
+            sources.push(source);
         }
         Ok(Self {
             window: stream.window.as_ref(),
@@ -227,6 +229,7 @@ impl<'p> Open<'p> {
     fn release(
         &mut self,
         pipeline: &Pipeline,
+        options: &RunOptions,
         cuts: &[Cut],
         before: Option<i64>,
         commits: bool,
@@ -241,7 +244,11 @@ impl<'p> Open<'p> {
             shape: pipeline.stream.as_ref().map(state::shape).unwrap_or_default(),
             closed: self.closed,
             sources: self.sources.iter().map(Source::state).collect(),
+            // If a table changes before the batch reads it, the next batch quarantines its invalid rows.
+            tables: state::tables(pipeline, &options.connectors, &options.root),
         };
+        let is_unchanged = |name: &String| after.tables.get(name).is_some_and(|version| self.committed.tables.get(name) == Some(version));
+        let unchanged = pipeline.nodes.iter().filter(|node| is_unchanged(&node.name)).map(|node| node.id).collect();
         let record = StreamRecord {
             batches: after.batches,
             read: after.read,
@@ -258,7 +265,7 @@ impl<'p> Open<'p> {
         }
         let states = commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
         (self.must_commit, self.committed_at) = (false, Instant::now());
-        Ok((pipeline, StreamBatch::new(sources, record, self.outputs.change(states)?, files)))
+        Ok((pipeline, StreamBatch::new(sources, unchanged, record, self.outputs.change(states)?, files)))
     }
 }
 

@@ -11,18 +11,20 @@ use crate::quarantine::default_sink;
 use crate::run::context::RunContext;
 use crate::run::position::{Position, agree, stored};
 use crate::run::{RunOptions, series};
-use crate::sink::{ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, Task};
+use crate::sink::{ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode, WriteMode};
 use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// After this many batches, the small files of a Delta table are combined. Otherwise each commit would take longer than the one before.
 const COMPACT_AFTER: u64 = 100;
+/// A Delta table keeps this many of the last positions, and those with which its files were combined. A restore can go back to them.
+const KEPT_POSITIONS: usize = 20;
 
 pub(super) struct Outputs {
     /// The position from which the next batch starts.
@@ -31,6 +33,10 @@ pub(super) struct Outputs {
     found: BTreeMap<String, i64>,
     /// Whether an output has a batch that the others lack. The next batch replaces it.
     pub(super) is_ahead: bool,
+    /// The state after this batch.
+    pub(super) replaced: State,
+    /// The last positions that this process has committed, and will delete.
+    recent: VecDeque<i64>,
     /// Tells the files of this stream from those of others in the same directory.
     mark: String,
     positions: Vec<PositionFile>,
@@ -92,10 +98,12 @@ impl Outputs {
         }
         let (id, found) = agree(&mut tables, true)?;
         let is_ahead = tables.iter().any(|(_, position)| position.id != id);
+        let ahead = tables.iter().filter(|(_, position)| position.id != id).find_map(|(_, position)| position.stream.as_ref());
+        let replaced = ahead.map(|(_, after)| after.clone()).unwrap_or_default();
         let states = tables
             .into_iter()
             .find_map(|(_, position)| position.stream.map(|(before, after)| if position.id == id { after } else { before }));
-        Ok((Self { id, found, is_ahead, mark, positions }, states.unwrap_or_default()))
+        Ok((Self { id, found, is_ahead, replaced, recent: VecDeque::new(), mark, positions }, states.unwrap_or_default()))
     }
 
     /// Whether earlier runs have read something.
@@ -119,7 +127,14 @@ impl Outputs {
     /// `states` are those before and after the batch. Without them, nothing is committed.
     pub(super) fn change(&self, states: Option<(State, State)>) -> Result<PositionChange, EngineError> {
         let next = states.map(|(before, after)| Position::of_stream(self.id, before, after)).transpose()?;
-        Ok(PositionChange { start: self.id, found: self.found.clone(), refilled: BTreeSet::new(), is_idle: next.is_none(), next })
+        Ok(PositionChange {
+            start: self.id,
+            found: self.found.clone(),
+            refilled: BTreeSet::new(),
+            is_idle: next.is_none(),
+            is_stream: true,
+            next,
+        })
     }
 
     /// Notes that all outputs have got a batch, and looks after the tables.
@@ -129,12 +144,19 @@ impl Outputs {
         self.found = pipeline.sinks.iter().map(|sink| (sink.name.clone(), id)).collect();
         self.positions.iter_mut().for_each(|file| file.id = id);
         let is_due = batch.record.batches.is_multiple_of(COMPACT_AFTER);
-        for sink in pipeline.sinks.iter().filter(|sink| is_due && sink.location.format == Format::Delta) {
+        self.recent.extend((!is_due).then_some(id));
+        let old = if self.recent.len() > KEPT_POSITIONS { self.recent.pop_front() } else { None };
+        for sink in pipeline.sinks.iter().filter(|sink| sink.location.format == Format::Delta) {
             let location = options.connectors.written(&sink.location);
             let path = if location.scheme().is_some() { PathBuf::from(&location.path) } else { options.root.join(&location.path) };
-            let table = ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
-            // The rows are right without it, and the next one does its work.
-            if let Err(error) = table.and_then(|table| table.carry_out(Task::Compact)) {
+            // The rows are right without both, and `runi table` can do their work.
+            if let Some(Err(error)) = old.map(|old| forget_position(&path, &series(&options.project, pipeline), old)) {
+                tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
+            }
+            if is_due
+                && let Err(error) =
+                    ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt)).and_then(|table| table.combine_newest())
+            {
                 tracing::warn!(sink = sink.name, %error, "cannot combine the files of a table");
             }
         }

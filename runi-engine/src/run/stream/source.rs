@@ -5,7 +5,7 @@ use super::clock::{Clock, DAY, Now, UNTIMED, times};
 use super::gate::{Cut, Entry, Gate, Limits, session_keys};
 use super::input::{Again, Batches, Input, Part, offsets, origins, take};
 use super::release::{self, Released};
-use super::state::{Ranges, SeenFile, SourceState};
+use super::state::{Ranges, SeenFile, SourceState, State};
 use crate::connector::{DataFile, Offsets};
 use crate::digest;
 use crate::error::EngineError;
@@ -90,6 +90,21 @@ impl Source {
         source.look_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
         source.news.held_before = source.gate.len() as u64;
         Ok(source)
+    }
+
+    /// Fails if a file of a batch is gone whose rows the next one replaces. `replaced` is the state after this batch.
+    pub(super) fn check_repeatable(&mut self, replaced: &State, accepts_gaps: bool) -> Result<(), EngineError> {
+        let unread: BTreeSet<&str> = self.unread.iter().map(|file| &*file.name).collect();
+        let mut read = replaced.sources.iter().filter(|old| old.path == self.state.path).flat_map(|old| &old.files);
+        let Some((name, _)) = read.find(|(name, _)| !self.state.files.contains_key(*name) && !unread.contains(name.as_str())) else {
+            return Ok(());
+        };
+        let gap = format!("`{name}` is gone, but only some of the outputs have its rows");
+        if !accepts_gaps {
+            return Err(self.input.gone(gap));
+        }
+        self.news.gaps.push(gap);
+        Ok(())
     }
 
     /// Finds out what is new.
@@ -365,7 +380,7 @@ impl Source {
                 .time
                 .as_ref()
                 .zip(repeats)
-                .map(|(time, closed)| Repeated { column: time.column.clone(), before: closed.saturating_add(time.to) }),
+                .map(|(time, closed)| Repeated::Before { column: time.column.clone(), before: closed.saturating_add(time.to) }),
             rejected: news.rejected,
             notes: news.gaps.into_iter().chain(news.drift).collect(),
             name: self.input.name.clone(),

@@ -1,10 +1,14 @@
 //! What the outputs of a stream store with each batch. It names records, but contains no rows.
 
 use super::clock::Clock;
+use crate::connector::Connectors;
+use crate::digest;
 use crate::error::EngineError;
-use runi_model::ir::{NodeKind, Pipeline, Stream, StreamSource};
+use crate::source::SourceSpec;
+use runi_model::ir::{Node, NodeKind, Pipeline, SourceNode, Stream, StreamSource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -16,6 +20,9 @@ pub(crate) struct State {
     /// All windows that end at this time or before are written. In microseconds.
     pub(super) closed: Option<i64>,
     pub(super) sources: Vec<SourceState>,
+    /// See [`tables`].
+    #[serde(default)]
+    pub(super) tables: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -72,6 +79,19 @@ pub(super) fn shape(stream: &Stream) -> String {
     times.sort_unstable();
     // Writing these values to memory cannot fail.
     serde_json::to_string(&(stream.window.as_ref().map(|window| &window.kind), times)).unwrap_or_default()
+}
+
+/// For each source that a batch reads as a whole, a text that changes if other rows of it may be invalid. It is missing if this is unknown.
+pub(super) fn tables(pipeline: &Pipeline, connectors: &Connectors, root: &Path) -> BTreeMap<String, String> {
+    let version = |node: &Node| {
+        let NodeKind::Source(SourceNode { location, contract: Some(binding), only_new: false, .. }) = &node.kind else { return None };
+        if binding.contract.references.iter().any(|reference| reference.contract != binding.contract.name) {
+            return None;
+        }
+        let version = connectors.version(&SourceSpec::of(&node.name, location, Some(&binding.contract), root))?;
+        Some((node.name.clone(), digest(blake3::hash(format!("{}{location:?}{version}", binding.hash).as_bytes()))))
+    };
+    pipeline.nodes.iter().filter_map(version).collect()
 }
 
 impl State {

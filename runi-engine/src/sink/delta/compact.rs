@@ -43,6 +43,19 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     groups
 }
 
+/// As [`groups`], without the old files that are larger than all later ones of their group together.
+pub(super) fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
+    let newest = |group: Vec<ListedFile>| {
+        let mut later: u64 = group.iter().map(|file| file.bytes).sum();
+        let is_large = |file: &ListedFile| {
+            later -= file.bytes;
+            file.bytes > later
+        };
+        group.into_iter().skip_while(is_large).collect::<Vec<_>>()
+    };
+    groups(state).into_iter().map(newest).filter(|group| !group.is_empty()).collect()
+}
+
 impl Table {
     /// Writes the rows of a group to one file, with the columns of this table.
     pub(super) fn combine(&self, group: &[ListedFile], staging: &mut Staging) -> Result<NewFile, EngineError> {

@@ -21,7 +21,7 @@ mod vacuum;
 mod vectors;
 mod widen;
 
-pub(crate) use position::stored_position;
+pub(crate) use position::{forget_position, stored_position};
 pub(super) use sink::open;
 pub(super) use step::TableStep;
 pub(super) use storage::{Placed, withdraw};

@@ -3,10 +3,10 @@
 //! The log can only keep a number. So each position is a file that is written before the commit, and the number names the one that counts.
 
 use super::series::PREFIX;
-use super::{ACCESS, load};
+use super::{ACCESS, load, vacuum};
 use crate::blocking::block_on;
 use crate::connector::{NOTES, Target};
-use crate::delta::{address, io_error, message};
+use crate::delta::{address, io_error, message, unloaded};
 use crate::error::EngineError;
 use crate::intervals;
 use crate::sink::batch::NO_POSITION;
@@ -33,6 +33,11 @@ impl Positions {
         Self(u64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default()))
     }
 
+    /// The positions to which a mark in the log belongs.
+    pub(super) fn of_mark(mark: &str) -> Option<Self> {
+        u64::from_str_radix(mark.strip_prefix(PREFIX)?.strip_prefix("position/")?, 16).ok().map(Self)
+    }
+
     /// The ID of the position that the table has.
     pub(super) async fn current(self, table: &DeltaTable) -> DeltaResult<i64> {
         Ok(table.snapshot()?.transaction_version(&table.log_store(), self.mark()).await?.unwrap_or(NO_POSITION))
@@ -42,7 +47,7 @@ impl Positions {
         format!("{PREFIX}position/{:016x}", self.0)
     }
 
-    fn file(self, id: i64) -> String {
+    pub(super) fn file(self, id: i64) -> String {
         format!("{NOTES}/{FILE_START}{:016x}-{id}", self.0)
     }
 }
@@ -96,6 +101,12 @@ pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<
         );
         EngineError::sink(sink, why)
     })
+}
+
+/// Deletes a position that later ones have replaced.
+pub(crate) fn forget_position(table: &std::path::Path, series: &str, id: i64) -> Result<(), EngineError> {
+    let deleted = async { vacuum::delete(&unloaded(table)?, vec![Positions::of(series).file(id)]).await };
+    block_on(ACCESS, deleted)?.map_err(EngineError::engine(ACCESS))
 }
 
 /// The files of positions that no version needs which was current after this time.

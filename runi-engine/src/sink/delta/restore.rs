@@ -2,6 +2,7 @@
 
 use super::commit::CommitError;
 use super::data_file::{add_action, file_id};
+use super::position::Positions;
 use super::series::{Earlier, Marks, PREFIX, UNDONE, UPKEEP};
 use crate::deletion_vector::file_of;
 use crate::delta::actions;
@@ -52,6 +53,15 @@ impl Undo {
         let mut marks = Vec::new();
         for name in names {
             let number = then.transaction_version(&earlier.log_store(), &name).await?;
+            if let Some((positions, id)) = Positions::of_mark(&name).zip(number.filter(|id| *id != UNDONE))
+                && let Err(ObjectStoreError::NotFound { .. }) =
+                    table.log_store().object_store(None).head(&Path::from(positions.file(id))).await
+            {
+                return Err(CommitError::Refused(format!(
+                    "it does not know any more what had been read at version {version}; choose a later version, or for a stream one with the \
+                     operation `OPTIMIZE`"
+                )));
+            }
             marks.push(Transaction::new(name, number.unwrap_or(UNDONE)));
         }
         Ok(Self { removed, added, metadata, marks, runs })

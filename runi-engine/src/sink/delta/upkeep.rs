@@ -1,7 +1,7 @@
 //! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
 
 use super::commit::{Change, CommitError, Purpose};
-use super::compact::groups;
+use super::compact::{groups, newest_groups};
 use super::old_files::ListedFile;
 use super::restore::Undo;
 use super::widen::Widened;
@@ -176,6 +176,18 @@ impl ExistingTable {
         self.write(task).map_err(|error| self.failed(error))
     }
 
+    /// Combines only the small files that were added last, so that frequent calls do not write the same rows again and again.
+    pub(crate) fn combine_newest(&self) -> Result<(), EngineError> {
+        let mut staging = self.claim()?;
+        let found = block_on(ACCESS, self.load())?.map_err(|error| self.table.failed(error))?;
+        let groups = newest_groups(found.snapshot().map_err(|error| self.table.failed(error))?);
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let change = rewritten(&self.table, groups, &mut staging)?;
+        self.commit(change, staging, &Connectors::default(), || Ok(()))
+    }
+
     pub(super) fn claim(&self) -> Result<Staging, EngineError> {
         let place = if address(&self.table.path).is_some() { &self.root } else { &self.table.path };
         Staging::open(&self.root, Arc::clone(&self.interrupt), Claims::default(), &self.table.path, place)
@@ -184,15 +196,6 @@ impl ExistingTable {
     fn write(&self, task: Task<'_>) -> Result<TableChange, EngineError> {
         let mut staging = self.claim()?;
         let change = self.preview(task)?;
-        let rewritten = |table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging| {
-            let files = groups.iter().map(|group| table.combine(group, staging)).collect::<Result<_, EngineError>>()?;
-            Ok::<_, EngineError>(Change::upkeep(
-                table,
-                Purpose::Compact,
-                files,
-                groups.into_iter().flatten().map(|file| file.name).collect(),
-            ))
-        };
         let load = || block_on(ACCESS, self.load())?.map_err(|error| self.table.failed(error));
         let planned = match task {
             Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
@@ -291,6 +294,12 @@ impl TableVersion {
         }
         found
     }
+}
+
+/// The change that replaces each group with one file.
+fn rewritten(table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging) -> Result<Change, EngineError> {
+    let files = groups.iter().map(|group| table.combine(group, staging)).collect::<Result<_, _>>()?;
+    Ok(Change::upkeep(table, Purpose::Compact, files, groups.into_iter().flatten().map(|file| file.name).collect()))
 }
 
 fn compaction(state: &DeltaTableState, groups: &[Vec<ListedFile>]) -> TableChange {
