@@ -95,7 +95,8 @@ impl Source {
     /// Fails if a file of a batch is gone whose rows the next one replaces. `replaced` is the state after this batch.
     pub(super) fn check_repeatable(&mut self, replaced: &State, accepts_gaps: bool) -> Result<(), EngineError> {
         let unread: BTreeSet<&str> = self.unread.iter().map(|file| &*file.name).collect();
-        let mut read = replaced.sources.iter().filter(|old| old.path == self.state.path).flat_map(|old| &old.files);
+        let files = replaced.sources.iter().filter(|old| old.path == self.state.path).flat_map(|old| &old.files);
+        let mut read = files.filter(|(_, seen)| seen.gone.is_none());
         let Some((name, _)) = read.find(|(name, _)| !self.state.files.contains_key(*name) && !unread.contains(name.as_str())) else {
             return Ok(());
         };
