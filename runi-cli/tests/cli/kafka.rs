@@ -22,7 +22,7 @@ const NOWHERE: &str = "127.0.0.1:1";
 const CONTRACTS: &str = "Contract: Order\n  id  int64 @required\n  name  string\n\n\
     Contract: Message\n  id  int64 @required\n  name  string\n  _key  string\n  _headers  map<string, string>\n  _partition  int32 @required\n  \
     _offset  int64 @required\n  _timestamp  timestamp(UTC)\n  _deleted  boolean @required\n\n\
-    Contract: Keyed\n  @key(id)\n  id  int64 @required\n  name  string\n";
+    Contract: Keyed\n  @key(id, duplicates=keep_last)\n  id  int64 @required\n  name  string\n";
 
 struct Broker(MockCluster<'static, DefaultProducerContext>);
 
@@ -290,9 +290,11 @@ fn check_refuses_what_a_topic_cannot_hold() {
     let with_registry = "url = \"kafka://one\"\nregistry = \"http://one:8081\"";
     let secret = "Contract: Person\n  id  int64 @required\n  name  string @pii(name)\n  _key  string\n\n\
                   Contract: Dated\n  _timestamp  date\n\n\
+                  Contract: Unique\n  @key(id)\n  id  int64 @required\n\n\
                   Contract: Hidden\n  id  int64 @required\n  name  string @pii(name) @mask(redact)\n";
     for (connection, scenario, expected) in [
         (plain, produce("mode=overwrite"), "can only add messages"),
+        (plain, load("contract=Order").replacen("mode=append", "mode=merge, contract=Unique", 1), "`@key(id, duplicates=keep_last)`"),
         (plain, produce("on=invalid"), "cannot be the quarantine"),
         (plain, produce("format=avro"), "needs a schema registry"),
         (plain, produce("format=xml"), "unknown format"),

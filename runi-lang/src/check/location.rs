@@ -217,7 +217,8 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
     let location = if has_unnamed { None } else { arguments.location() };
     let location = location.map(|location| arguments.with_shape(location));
     let mode = arguments.mode(location.as_ref());
-    let is_log = arguments.values.get("type").and_then(|ty| ConnectorType::find(&ty.text)).is_some_and(|ty| ty.is_unbounded);
+    let found = arguments.values.get("type").and_then(|ty| ConnectorType::find(&ty.text));
+    let is_log = found.is_some_and(|ty| ty.is_unbounded && ty.is_available);
     let is_stream = if kind == EndpointKind::Source { arguments.boolean("stream", is_log) } else { is_log };
     let since = arguments.since(location.as_ref()).or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);

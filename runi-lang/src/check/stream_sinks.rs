@@ -182,6 +182,12 @@ impl Rules<'_, '_, '_> {
                 format!("name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`", contract.name);
             refuse("which row of a key is the last would depend on how the windows fall into batches", &help);
         }
-        self.contract(contract, sink.range, &|key| self.is_bounded(flow, key) || is_merged(key));
+        let is_checked = |key: &[String]| self.is_bounded(flow, key) || is_merged(key);
+        let key = node.mode.key();
+        if mode == Mode::Merge && !is_checked(key) {
+            let help = format!("let the last row of each key count: `@key({}, duplicates=keep_last)`", key.join(", "));
+            return self.open_key(contract, key, sink.range, help);
+        }
+        self.contract(contract, sink.range, &is_checked);
     }
 }
