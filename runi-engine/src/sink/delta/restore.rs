@@ -59,7 +59,7 @@ impl Undo {
             {
                 return Err(CommitError::Refused(format!(
                     "it does not know any more what had been read at version {version}; choose a later version, or for a stream one with the \
-                     operation `OPTIMIZE`"
+                     operation `optimize`"
                 )));
             }
             marks.push(Transaction::new(name, number.unwrap_or(UNDONE)));
