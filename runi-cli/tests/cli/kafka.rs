@@ -264,6 +264,17 @@ fn the_next_run_produces_what_the_brokers_have_refused() {
 }
 
 #[test]
+fn no_table_gets_rows_that_a_topic_has_refused() {
+    let broker = Broker::new();
+    let space = broker.workspace(&format!("{}\n@sink(type=delta, path=\"out/copy\", mode=append)", produce("key=id")));
+    broker.0.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 20]);
+    space.runi(&["run"]).exits(4).stderr_has(&["E0815", "out/copy"]);
+    broker.0.clear_request_errors(RDKafkaApiKey::Produce);
+    space.runi(&["run"]).exits(0);
+    assert_eq!(lines(&space, "out/copy", &["id"]), ["1", "2", "3"]);
+}
+
+#[test]
 fn problems_of_the_environment_have_codes_and_quarantine_nothing() {
     let broker = Broker::new();
     broker.send(&[(0, "k", Some(b"\0\0\0\0\x01\x02"))]);

@@ -150,6 +150,10 @@ impl Outcome {
                     }
                 }
             }
+            // No table may store a position after rows that a topic lacks.
+            if scheme == Some(KAFKA) && failed.is_some() {
+                break;
+            }
         }
         let missing = steps.iter().enumerate().filter(|(at, _)| !endings.contains_key(at));
         let missing: Vec<String> = missing.map(|(_, step)| step.output.path.clone()).collect();

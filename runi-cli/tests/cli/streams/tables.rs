@@ -35,6 +35,18 @@ fn a_batch_is_not_replaced_if_its_files_are_gone() {
 }
 
 #[test]
+fn a_first_batch_is_not_replaced_after_the_log_has_deleted_it() {
+    let (space, topic) = (space(&[TABLE]), Topic::default());
+    let step = || Stream::new(&with_logs(&space), options(&space, &topic, &Topic::default()), false).step(Duration::ZERO, &mut |_| {});
+    topic.add(0, [1, 2].map(|id| event(id, "ann", id, 1)));
+    assert!(step().unwrap().error.is_none());
+    space.replace("features/stream.dsl", TABLE, &format!("{TABLE}\n  {}", TABLE.replace("table", "second")));
+    topic.partitions.lock().unwrap().get_mut(&0).unwrap().0 = 1;
+    assert_eq!(step().unwrap().error.unwrap().code(), "E1801");
+    assert_eq!(space.table("out/table").len(), 2);
+}
+
+#[test]
 fn a_merge_keeps_the_newest_row_of_all_batches() {
     let sink = r#"@sink(type=delta, path="out/table", mode=merge, contract=Newest)"#;
     let space = space(&["@step(name=Columns)\n  @do select id, who, at, amount from events", sink]);

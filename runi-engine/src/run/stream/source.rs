@@ -92,15 +92,12 @@ impl Source {
         Ok(source)
     }
 
-    /// Fails if a file of a batch is gone whose rows the next one replaces. `replaced` is the state after this batch.
+    /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the state after this batch.
     pub(super) fn check_repeatable(&mut self, replaced: &State, accepts_gaps: bool) -> Result<(), EngineError> {
         let unread: BTreeSet<&str> = self.unread.iter().map(|file| &*file.name).collect();
-        let files = replaced.sources.iter().filter(|old| old.path == self.state.path).flat_map(|old| &old.files);
-        let mut read = files.filter(|(_, seen)| seen.gone.is_none());
-        let Some((name, _)) = read.find(|(name, _)| !self.state.files.contains_key(*name) && !unread.contains(name.as_str())) else {
-            return Ok(());
-        };
-        let gap = format!("`{name}` is gone, but only some of the outputs have its rows");
+        let old = replaced.sources.iter().find(|old| old.name == self.state.name && old.path == self.state.path);
+        let Some(lost) = old.and_then(|old| self.state.lacks(old, &unread)) else { return Ok(()) };
+        let gap = format!("{lost} is gone, but only some of the outputs have its rows");
         if !accepts_gaps {
             return Err(self.input.gone(gap));
         }
@@ -154,6 +151,7 @@ impl Source {
         let mut parts = Vec::new();
         for (partition, available) in &self.available {
             self.state.clocks.entry(*partition).or_default();
+            self.state.first.entry(*partition).or_insert(available.start);
             let next = self.state.next.entry(*partition).or_insert(available.start);
             if *next > available.end {
                 gaps.push(format!("partition {partition} ends at offset {}, but the stream has read it up to {next}", available.end));

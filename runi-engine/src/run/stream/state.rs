@@ -7,7 +7,7 @@ use crate::error::EngineError;
 use crate::source::SourceSpec;
 use runi_model::ir::{Node, NodeKind, Pipeline, SourceNode, Stream, StreamSource};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -31,12 +31,27 @@ pub(super) struct SourceState {
     pub(super) path: String,
     /// By partition. A directory has only the partition 0.
     pub(super) clocks: BTreeMap<i32, Clock>,
+    /// The offset at which the stream began to read each partition.
+    pub(super) first: BTreeMap<i32, u64>,
     /// The first offset of each partition that was not read.
     pub(super) next: BTreeMap<i32, u64>,
     /// The files that were read.
     pub(super) files: BTreeMap<String, SeenFile>,
     /// The records that wait, by their partition or file.
     pub(super) held: BTreeMap<String, Ranges>,
+}
+
+impl SourceState {
+    /// Names records that `later` has read, and that a stream with this state and these `unread` files will never read.
+    pub(super) fn lacks(&self, later: &Self, unread: &BTreeSet<&str>) -> Option<String> {
+        let mut files = later.files.iter().filter(|(_, seen)| seen.gone.is_none()).map(|(name, _)| name);
+        if let Some(name) = files.find(|name| !self.files.contains_key(*name) && !unread.contains(name.as_str())) {
+            return Some(format!("`{name}`"));
+        }
+        let mut read = later.first.iter().filter(|(partition, first)| later.next.get(partition) > Some(first));
+        let (partition, _) = read.find(|(partition, first)| self.first.get(partition).is_none_or(|own| own > first))?;
+        Some(format!("the start of partition {partition}"))
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
