@@ -1,8 +1,7 @@
 //! Where data is, and how it is encoded there.
 
-use super::System;
 use super::database::mysql_database;
-use super::{FixedWidth, Layout, Shape, Sheet};
+use super::{FixedWidth, Layout, Shape, Sheet, System};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -15,102 +14,6 @@ pub struct Location {
     pub format: Format,
     #[serde(default, skip_serializing_if = "Shape::is_plain")]
     pub shape: Box<Shape>,
-}
-
-/// A value of `type=` in a source or sink.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConnectorType {
-    pub name: &'static str,
-    /// Its own arguments, each with the value that a missing one has.
-    pub arguments: &'static [(&'static str, Option<&'static str>)],
-    /// Whether this version of Runi can use it.
-    pub is_available: bool,
-    /// Whether its data never ends.
-    pub is_unbounded: bool,
-}
-
-/// All types, including planned ones.
-pub const CONNECTOR_TYPES: &[ConnectorType] = &[
-    available(
-        "csv",
-        &[
-            ("path", None),
-            ("delimiter", Some(",")),
-            ("header", Some("true")),
-            ("quote", Some("\"")),
-            ("nulls", Some("")),
-            ("compression", Some("auto")),
-        ],
-    ),
-    available("json", &[("path", None), ("compression", Some("auto"))]),
-    available(
-        "spreadsheet",
-        &[
-            ("path", None),
-            ("sheet", None),
-            ("range", None),
-            ("header", Some("true")),
-            ("merged", Some("labels")),
-            ("stop_at_empty", Some("false")),
-            ("nulls", Some("")),
-        ],
-    ),
-    available("fixed_width", &[("path", None), ("widths", None), ("columns", None), ("nulls", Some("")), ("compression", Some("auto"))]),
-    available("parquet", &[("path", None), ("encryption_key", None)]),
-    available("arrow", &[("path", None)]),
-    available("delta", &[("path", None), ("table", None)]),
-    available("postgres", &[("connection", None), ("table", None)]),
-    ConnectorType {
-        is_unbounded: true,
-        ..available(super::KAFKA, &[("connection", None), ("topic", None), ("format", Some("json")), ("key", None)])
-    },
-    planned_stream("pulsar"),
-    planned_stream("kinesis"),
-    available("mysql", &[("connection", None), ("table", None)]),
-    available("sqlite", &[("path", None), ("table", None)]),
-    available("duckdb", &[("path", None), ("table", None)]),
-    planned("snowflake"),
-    planned("bigquery"),
-    planned("redshift"),
-    planned("iceberg"),
-    planned("s3"),
-    planned("http"),
-    planned("avro"),
-    planned("mongodb"),
-];
-
-const fn available(name: &'static str, arguments: &'static [(&'static str, Option<&'static str>)]) -> ConnectorType {
-    ConnectorType { name, arguments, is_available: true, is_unbounded: false }
-}
-
-const fn planned(name: &'static str) -> ConnectorType {
-    ConnectorType { name, arguments: &[], is_available: false, is_unbounded: false }
-}
-
-const fn planned_stream(name: &'static str) -> ConnectorType {
-    ConnectorType { is_unbounded: true, ..planned(name) }
-}
-
-impl ConnectorType {
-    #[must_use]
-    pub fn find(name: &str) -> Option<&'static Self> {
-        CONNECTOR_TYPES.iter().find(|ty| ty.name == name)
-    }
-
-    /// The names of the types that this version of Runi can use.
-    #[must_use]
-    pub fn available_names() -> Vec<String> {
-        CONNECTOR_TYPES.iter().filter(|ty| ty.is_available).map(|ty| ty.name.to_owned()).collect()
-    }
-}
-
-/// Whether a source or sink behaves the same without this argument.
-#[must_use]
-pub fn is_default_argument(name: &str, value: &str) -> bool {
-    matches!((name, value), ("mode", "overwrite") | ("metadata" | "deletion_vectors", "false"))
-        || matches!((name, value), ("encoding", "utf-8" | "UTF-8" | "utf8") | ("skip", "0") | ("decimal_separator", "."))
-        || matches!((name, value), ("ambiguous" | "nonexistent", "quarantine") | ("filename" | "file_modified", "false"))
-        || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.contains(&(name, Some(value))))
 }
 
 /// How rows are encoded.

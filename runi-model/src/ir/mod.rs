@@ -3,6 +3,7 @@
 //! All references are resolved: names are node ids, reusable steps are expanded, contracts and masks are attached. The engine reads no
 //! files except the data.
 
+mod connector_type;
 mod database;
 mod during;
 mod golden;
@@ -17,12 +18,12 @@ mod stream;
 mod table_name;
 mod write_mode;
 
+pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::System;
 pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
 pub use location::{
-    CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password,
-    is_bucket, is_default_argument, path_in_place, scheme,
+    Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password, is_bucket, path_in_place, scheme,
 };
 pub use partitions::is_partition_file;
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
