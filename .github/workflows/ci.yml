@@ -24,7 +24,7 @@ jobs:
       - if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends postgresql python3-venv skopeo docker-registry faketime
+          sudo apt-get install --yes --no-install-recommends postgresql python3-venv skopeo docker-registry faketime mariadb-server-core mariadb-client-core
           # Ubuntu allows namespaces only to root, and the tests need one without a network.
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

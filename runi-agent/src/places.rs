@@ -83,7 +83,7 @@ impl Places {
         };
         let is_local = |path: &&str| scheme(path).is_none();
         for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
-            // A database has its journal beside its file, whose path is followed by the table.
+            // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal is beside the file.
             let directory = Path::new(path).ancestors().nth(2).filter(|_| format == RecordFormat::Database);
             add(directory.unwrap_or_else(|| known_part(path)), false)?;
         }

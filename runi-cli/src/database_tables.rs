@@ -15,7 +15,7 @@ use std::path::Path;
 /// The contracts of some tables, and the name of the contract of each table in the database.
 pub(crate) type Contracts = (Imported, BTreeMap<TableName, String>);
 
-/// Stands for any table where only the database counts.
+/// A placeholder for the name of a table, where only the database matters.
 const ANY: &str = "any";
 
 /// The system of a database file. `None` for all other paths.

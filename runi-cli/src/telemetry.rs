@@ -130,7 +130,7 @@ impl<'a> Exports<'a> {
         });
     }
 
-    /// Tells of a batch of a stream that has ended. The command goes on, so the file with the metrics is written now.
+    /// Reports a finished batch of a stream. The command goes on, so the file with the metrics is written now.
     pub(crate) fn batch(&mut self, record: &RunRecord) {
         self.begin(&record.slug, record.run_id.parse().unwrap_or_default());
         self.end_attempt(Some(record));

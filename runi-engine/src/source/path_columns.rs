@@ -15,7 +15,8 @@ use std::collections::HashMap;
 /// The value of each column, as text.
 pub(super) type PathValues = HashMap<String, Option<String>>;
 
-/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has, because these count more.
+/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has,
+/// because these take precedence.
 pub(super) fn values(spec: &SourceSpec<'_>, file: &DataFile, has: impl Fn(&str) -> bool) -> PathValues {
     let is_field = |name: &str| spec.contract.is_some_and(|contract| contract.field(name).is_some());
     hive::values(&file.name)

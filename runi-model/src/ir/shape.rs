@@ -207,7 +207,7 @@ impl Location {
         RecordFormat::Shaped(Layout { kind, has_names, part: root.first().map(hash), settings })
     }
 
-    /// Whether the files are something else than CSV, JSON lines or a typed format in their usual form.
+    /// Whether the files are something other than CSV, JSON lines or a typed format in their usual form.
     #[must_use]
     pub fn is_shaped(&self) -> bool {
         !self.shape.is_plain() || matches!(self.format, Format::FixedWidth(_) | Format::Spreadsheet(_))

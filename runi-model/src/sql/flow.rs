@@ -36,7 +36,7 @@ pub struct QueryFlow {
     pub joined: Vec<(String, EventTime)>,
 }
 
-/// Why a `select` would give other rows in a stream than in a batch.
+/// Why a `select` would give different rows in a stream than in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unbounded {
     /// A main clause.

@@ -227,7 +227,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     /// Checks that a `select` without errors gives the same rows in the batches of a stream as in one batch.
     ///
     /// # Errors
-    /// When it may give other rows.
+    /// When the rows may differ.
     fn flow(&self, query: &QueryNode, views: &[(String, Schema, Flow)], window: Option<&WindowKind>) -> Result<QueryFlow, Unbounded> {
         let _ = (query, views, window);
         Err(Unbounded { why: "this engine cannot run streams".to_owned(), help: "write `stream=false` in the source".to_owned() })

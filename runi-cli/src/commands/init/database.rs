@@ -59,7 +59,7 @@ pub(super) fn of_file(target: &Path, shown: &Path, system: System, file: &Path, 
 struct Origin {
     /// The name of the workspace.
     name: String,
-    /// Those of each source, apart from the table and the contract.
+    /// The arguments of each source, apart from the table and the contract.
     arguments: String,
     /// For `Runi.toml`.
     settings: String,

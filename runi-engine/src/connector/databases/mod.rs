@@ -55,11 +55,11 @@ struct Shared {
     secrets: SecretOrigins,
     root: PathBuf,
     snapshots: InUse<String, read::Snapshot>,
-    /// Also by the table, and by what tells a source from others.
+    /// The key also has the table, and what distinguishes a source from others.
     copies: InUse<(String, String, String), read::Copied>,
-    /// Also by the table.
+    /// The key also has the table.
     claims: InUse<(String, String), claim::Claim>,
-    /// Also by the run.
+    /// The key also has the run.
     transactions: InUse<(String, String), transaction::Transaction>,
 }
 

@@ -122,7 +122,7 @@ fn conditions(relation: &Relation, spec: &SourceSpec<'_>) -> String {
     if conditions.is_empty() { String::new() } else { format!(" where {}", conditions.join(" and ")) }
 }
 
-/// `None` if the database may compare the values in another way than Runi.
+/// `None` if the database may compare the values differently from Runi.
 fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
     let (name, operator, value) = (quote_name(&column.name), comparison.operator.sql(), &comparison.value);
     let time = |value: &dyn arrow::array::Array| {

@@ -108,7 +108,7 @@ impl State {
         tables.try_for_each(|table| session.define(&format!("delete from {table} where target = {}", self.target)))
     }
 
-    /// Whether somebody else has removed all rows. The systems do not tell this from a new table with the name of a dropped one.
+    /// Whether somebody else has removed all rows. In these systems, a table that was dropped and created again looks the same.
     pub(super) fn was_emptied(&self, session: &mut dyn Session) -> io::Result<bool> {
         Ok(self.position_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
     }

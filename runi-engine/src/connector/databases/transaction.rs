@@ -122,7 +122,7 @@ fn publish_again(shared: &Shared, site: &Site, loads: &[Planned]) -> Result<Vec<
         ErrorKind::InvalidData => Ok(Ending::refused(format!("was not written: {error}"))),
         _ => Err(address.failed("write")(error)),
     };
-    // Not each system can undo a part of a transaction. So after a refusal, a new one starts without that load.
+    // Not every system can undo a part of a transaction. So after a refusal, a new one starts without that load.
     'transaction: loop {
         let mut session = shared.connect(site, Access::Write)?;
         let mut endings = Vec::new();

@@ -1,4 +1,4 @@
-//! Tells what topics have, for commands that make contracts.
+//! Describes the messages of topics, for commands that make contracts.
 
 use super::read::TopicLog;
 use super::{Kafka, Registered};

@@ -1,7 +1,7 @@
 //! Topics of Kafka.
 //!
-//! Runi names the offsets that it reads, and never joins a consumer group. A sink stages its messages in a file, and produces them when the
-//! run publishes.
+//! Runi keeps track of the offsets itself, and never joins a consumer group. A sink stages its messages in a file, and produces them when
+//! the run publishes.
 
 mod client;
 mod describe;

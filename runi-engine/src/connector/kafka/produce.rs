@@ -14,9 +14,9 @@ use std::io::{self, BufReader, ErrorKind, Seek};
 use std::time::Duration;
 
 const SETTINGS: &[(&str, &str)] = &[
-    // A request that is repeated adds no message twice, and changes no order.
+    // A repeated request neither duplicates nor reorders messages.
     ("enable.idempotence", "true"),
-    // A key gets the same partition as from the clients for Java.
+    // A key goes to the same partition as with the Java client.
     ("partitioner", "murmur2_random"),
     ("compression.type", "lz4"),
     ("message.max.bytes", "1048576"),

@@ -31,7 +31,7 @@ struct Stage {
     directory: TempDirectory,
 }
 
-/// Checks that the topic exists. It needs no claim, because it only gets more messages.
+/// Checks that the topic exists. It needs no claim, because a sink only appends to it.
 pub(super) fn open(spec: &SinkSpec<'_>, kafka: &Kafka) -> Result<Box<dyn Sink>, EngineError> {
     let (settings, address) = (topic(spec.location)?, &spec.location.path);
     if *spec.mode != WriteMode::Append {

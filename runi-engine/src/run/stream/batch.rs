@@ -72,7 +72,7 @@ impl Rejection {
     }
 }
 
-/// The rows of a source that an earlier batch has had too.
+/// The rows of a source that were also in an earlier batch.
 #[derive(Debug, Clone)]
 pub(crate) enum Repeated {
     /// Windows overlap, or a join needs the rows again. The time is in microseconds.

@@ -121,7 +121,7 @@ impl<'p> Stream<'p> {
         self.open.take_if(|_| outcome.record.status != RunStatus::Succeeded);
         if let Some(open) = &mut self.open {
             open.outputs.committed(&batch, self.pipeline, &self.options);
-            // Later gaps are news to the user.
+            // The user has not accepted gaps that appear later.
             self.options.stream.accepts_gaps = false;
         }
         Some(outcome)
@@ -205,7 +205,7 @@ impl<'p> Open<'p> {
     fn advance(&mut self, now: Now, closes_all: bool) -> Vec<Cut> {
         let Some(window) = self.window else { return self.sources.iter().map(|_| Cut::NOTHING).collect() };
         let is_crowded = self.is_crowded();
-        // Files are in no order of time, so a later one may have the first rows.
+        // Files are not ordered by time, so a later one may have the first rows.
         let waits = !is_crowded && self.sources.iter().any(Source::has_unread_files);
         let idle = if is_crowded && self.is_behind() { 0 } else { micros(window.idle) };
         let present = clock::present(self.sources.iter().flat_map(Source::clocks), idle, self.since, now).filter(|_| !waits);

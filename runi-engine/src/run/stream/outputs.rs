@@ -37,7 +37,7 @@ pub(super) struct Outputs {
     pub(super) replaced: State,
     /// The last positions that this process has committed, and will delete.
     recent: VecDeque<i64>,
-    /// Tells the files of this stream from those of others in the same directory.
+    /// Distinguishes the files of this stream from those of others in the same directory.
     mark: String,
     positions: Vec<PositionFile>,
 }
@@ -149,7 +149,7 @@ impl Outputs {
         for sink in pipeline.sinks.iter().filter(|sink| sink.location.format == Format::Delta) {
             let location = options.connectors.written(&sink.location);
             let path = if location.scheme().is_some() { PathBuf::from(&location.path) } else { options.root.join(&location.path) };
-            // The rows are right without both, and `runi table` can do their work.
+            // If one of these two steps fails, the rows are still correct, and `runi table` can do its work.
             if let Some(Err(error)) = old.map(|old| forget_position(&path, &series(&options.project, pipeline), old)) {
                 tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
             }

@@ -27,7 +27,7 @@ use runi_model::ir::{MessageFormat, Topic};
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex};
 
-/// The number of messages that tell the drift before a topic is read.
+/// The number of messages that are checked for drift before a topic is read.
 const SAMPLE: usize = 100;
 
 /// The most bytes of a value, also as JSON.

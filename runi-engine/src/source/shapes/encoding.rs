@@ -21,7 +21,7 @@ impl Transcoder {
         Self { name: name.to_owned(), decoder: None }
     }
 
-    /// Converts the next bytes of a file. A byte order mark counts more than the name of the encoding.
+    /// Converts the next bytes of a file. A byte order mark takes precedence over the name of the encoding.
     pub(super) fn decode(&mut self, mut bytes: &[u8], is_last: bool) -> Vec<u8> {
         let decoder = self.decoder.get_or_insert_with(|| match self.name.as_str() {
             UTF_16 => byte_order(bytes).unwrap_or(UTF_16LE).new_decoder(),
@@ -59,7 +59,7 @@ pub struct DetectedText {
     pub start: Vec<u8>,
 }
 
-/// Recognizes UTF-8 and UTF-16. It takes any other text for Windows-1252, because the bytes do not tell one code page from another.
+/// Recognizes UTF-8 and UTF-16. It assumes Windows-1252 for any other text, because the bytes do not tell one code page from another.
 ///
 /// # Errors
 /// When the file cannot be opened.

@@ -1,4 +1,4 @@
-//! Files that are not CSV or JSON lines in UTF-8, with values as ISO 8601 and SQL write them.
+//! Reads files that differ from the default: CSV or JSON lines in UTF-8, with values as in ISO 8601 and SQL.
 //!
 //! ```text
 //! stored bytes → decompress → encoding → skip → items → records → cells → notation → values

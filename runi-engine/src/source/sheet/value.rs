@@ -85,7 +85,7 @@ impl Texts<'_> {
         let (year, month, day) = match days {
             _ if (0.0..1.0).contains(&days) => return clock(days),
             _ if self.is_1904 => (1904, 1, 1),
-            // Excel counts a day that never was.
+            // Excel counts 29 February 1900, which does not exist.
             _ if (60.0..61.0).contains(&days) => return "1900-02-29".to_owned(),
             _ if (1.0..60.0).contains(&days) => (1899, 12, 31),
             _ => (1899, 12, 30),

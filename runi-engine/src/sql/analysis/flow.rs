@@ -1,4 +1,4 @@
-//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Whatever this does not know is refused.
+//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown operators are refused.
 
 use crate::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, resolve_query};
 use runi_model::ir::{EventTime, QueryNode, WindowKind};
@@ -251,7 +251,7 @@ fn conjuncts<'s>(condition: &'s Scalar, found: &mut Vec<&'s Scalar>) {
     }
 }
 
-/// The pairs of which a true condition tells that the first is not greater than the second.
+/// The pairs `(a, b)` for which a true condition implies `a <= b`.
 fn at_most(condition: &Scalar) -> Vec<(&Scalar, &Scalar)> {
     match &condition.kind {
         ScalarKind::Binary(a, operator, b) => match (&**a, operator.as_str(), &**b) {

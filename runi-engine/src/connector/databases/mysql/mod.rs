@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 const INSERT_VALUES: usize = 16_384;
 const INSERT_BYTES: usize = 1 << 20;
 
-/// The type of instants. `timestamp` would end in 2038, so a comment tells that the times are in UTC.
+/// The type of instants. `timestamp` would end in 2038, so a comment says that the times are in UTC.
 const INSTANT: &str = "datetime(6) comment 'UTC'";
 
 #[derive(Debug)]
