@@ -21,11 +21,21 @@ pub use rust::{Crate, rust};
 use runi_model::diagnostic::{Code, Severity};
 use runi_model::diagnostics::emit::REFUSED_INPUT;
 use runi_model::graph::Graph;
-use runi_model::ir::{Origin, Pipeline};
+use runi_model::ir::{Origin, Pipeline, SourceNode};
 use std::fmt;
 
 /// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
 type Expressed<T> = Result<T, String>;
+
+/// Refuses a source that neither SQL nor Rust can express.
+fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
+    let refused = [
+        (pipeline.stream.is_some(), "a stream, because it does not remember earlier runs"),
+        (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
+        (source.contract.as_ref().is_some_and(|binding| !binding.contract.renamed.is_empty()), "`@renamed_from`"),
+    ];
+    refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what.to_owned()))
+}
 
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
 #[derive(Debug, Clone)]

@@ -3,10 +3,10 @@
 use super::cells::{from_json, from_text, shown};
 use super::rules::Checks;
 use super::{Layers, Lowering, OWN, Rows, Statement, has_nanoseconds, table_at};
-use crate::Expressed;
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
+use crate::{Expressed, check_source};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
@@ -56,11 +56,9 @@ impl<'a> Lowering<'a> {
     }
 
     fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
-        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        check_source(self.pipeline, source)?;
         let refused = [
             (source.location.is_shaped(), "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`"),
-            (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
-            (contract.is_some_and(|contract| !contract.renamed.is_empty()), "`@renamed_from`"),
             (
                 node.schema.columns.is_empty() || node.schema.columns.iter().any(|column| has_nanoseconds(&column.ty)),
                 "the columns of this source",
@@ -127,7 +125,7 @@ impl<'a> Lowering<'a> {
         };
         self.records.insert(node.id, (table, record));
         let rows = Rows { name: node.name.clone(), schema: node.schema.clone(), source: Some(node.id) };
-        if let Some(contract) = contract {
+        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             self.contract(&mut checks, contract, &rows, &present)?;
             if contract.freshness.is_some() {
                 self.left_out(&format!("`@freshness` of `{}`", contract.name));

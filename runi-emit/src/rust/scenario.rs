@@ -5,7 +5,7 @@ use super::contracts::{Contracts, policy};
 use super::sinks::format;
 use super::sql::{self, expression};
 use crate::quote::one_line;
-use crate::{Expressed, Gap};
+use crate::{Expressed, Gap, check_source};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::{DriftPolicy, OnFail};
 use runi_model::diagnostic::Code as Diagnostic;
@@ -155,13 +155,10 @@ impl<'a> Writer<'a> {
     }
 
     fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
-        let contract = source.contract.as_ref().map(|binding| &binding.contract);
-        let refused = [
-            (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
-            (contract.is_some_and(|contract| !contract.renamed.is_empty()), "`@renamed_from`"),
-            (node.schema.columns.is_empty(), "the columns of this source"),
-        ];
-        refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what))?;
+        check_source(self.pipeline, source)?;
+        if node.schema.columns.is_empty() {
+            return Err("the columns of this source".to_owned());
+        }
         self.heading(node, "Source", None);
         let format = format(&source.location, &mut self.body)?;
         let new = Code::call("Source::new", vec![text(&node.name), text(&source.location.path), format]);
@@ -174,7 +171,7 @@ impl<'a> Writer<'a> {
             None => self.contracts.columns(&node.name, &node.schema)?,
         };
         self.attempt("run.read", vec!["&source".into(), format!("&{function}").into()]);
-        for contract in contract.iter() {
+        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             let around = [(contract.freshness.is_some(), "freshness"), (contract.drift != DriftPolicy::default(), "drift")];
             around.iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(&format!("`@{what}` of `{}`", contract.name)));
         }

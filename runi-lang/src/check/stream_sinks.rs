@@ -146,7 +146,11 @@ impl Rules<'_, '_, '_> {
         let refuse = |message: &str, help: &str| ctx.emit(sink_of_stream(ctx.place(sink.range), message, help));
         let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
         if !is_log && mode == Mode::Overwrite {
-            let help = "write `mode=append`; the path of a sink for files is then a directory, which gets a file for each batch";
+            let help = if node.location.format.is_table() {
+                "write `mode=append` or `mode=merge`"
+            } else {
+                "write `mode=append`; the path is then a directory, which gets a file for each batch"
+            };
             return refuse("this sink would replace its rows with each batch", help);
         }
         if !is_log && !node.location.format.is_table() && !node.adds_files() {
