@@ -269,7 +269,13 @@ impl Erasure<'_> {
     fn describe(&self, place: &mut Place<'_>, found: Found, seen: &Seen, has_rows: bool) {
         let mut problems = Vec::new();
         if place.report.kind == PlaceKind::Source && found.rows > 0 {
-            problems.push("Runi does not change sources, so the next run brings the person back; remove their rows here".to_owned());
+            let problem = if matches!(place.location.format, Format::Kafka(_)) {
+                "Runi cannot delete messages, so those that are unread or wait for a window bring the person back; erase again when the stream has \
+                 written them, and let the brokers delete them"
+            } else {
+                "Runi does not change sources, so the next run brings the person back; remove their rows here"
+            };
+            problems.push(problem.to_owned());
         }
         if place.report.kind != PlaceKind::Source && found.shared_rows > 0 {
             let is_circular = |name: &&String| **name == self.request.contract || self.request.with.contains(*name);

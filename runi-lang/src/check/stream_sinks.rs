@@ -82,6 +82,11 @@ impl Rules<'_, '_, '_> {
                 let message = format!("the watermark would show values of `{}`, which is sensitive", col.column.name);
                 self.refuse(source.range, &message, "use an event time that is not sensitive");
             }
+            let modified = endpoint.location.as_ref().and_then(|location| location.shape.file_modified.as_ref());
+            if time.is_some_and(|time| Some(&time.column) == modified) {
+                let message = "the time of a file can change while its rows wait, so it cannot be the event time";
+                self.refuse(source.range, message, "use a time from the records");
+            }
             // Records with the same time leave a source together, also if their windows slide.
             let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() { by.as_slice() } else { &[] };
             let needed: Vec<&String> = time.iter().flat_map(|time| by.iter().chain([&time.column])).collect();

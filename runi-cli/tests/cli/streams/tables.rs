@@ -47,6 +47,21 @@ fn a_first_batch_is_not_replaced_after_the_log_has_deleted_it() {
 }
 
 #[test]
+fn a_renamed_stream_does_not_add_its_rows_again() {
+    for sink in
+        [TABLE, r#"@sink(type=json, path="out/table", mode=append)"#, r#"@sink(type=sqlite, path="out/a.db", table=t, mode=append)"#]
+    {
+        let space = space(&[sink]);
+        arrive(&space, "a", &[1, 2]);
+        space.runi(&["run"]).exits(0);
+        space.replace("features/stream.dsl", "Scenario: Stream", "Scenario: Other");
+        space.runi(&["run"]).exits(1).stderr_has(&["E1802", "`Stream`"]);
+        std::fs::remove_dir_all(space.path("out")).unwrap();
+        space.runi(&["run"]).exits(0);
+    }
+}
+
+#[test]
 fn a_merge_keeps_the_newest_row_of_all_batches() {
     let sink = r#"@sink(type=delta, path="out/table", mode=merge, contract=Newest)"#;
     let space = space(&["@step(name=Columns)\n  @do select id, who, at, amount from events", sink]);

@@ -165,6 +165,9 @@ impl<'p> Open<'p> {
         let stream = pipeline.stream.as_ref().ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
         recover(pipeline, options)?;
         let (outputs, committed) = Outputs::find(pipeline, options)?;
+        if !outputs.is_later() && !outputs.is_ahead && !options.stream.accepts_gaps {
+            outputs::check_not_renamed(pipeline, options)?;
+        }
         let (state, is_changed) = committed.clone().fitted(pipeline, stream, outputs.is_later(), options.stream.accepts_gaps)?;
         let limits = Limits::new(options, stream.sources.len());
         let mut sources = Vec::new();

@@ -8,13 +8,16 @@ use super::state::State;
 use crate::connector::NOTES;
 use crate::error::EngineError;
 use crate::quarantine::default_sink;
+use crate::record::RunLog;
 use crate::run::context::RunContext;
 use crate::run::position::{Position, agree, stored};
 use crate::run::{RunOptions, series};
 use crate::sink::{ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::glob::matcher;
+use runi_model::ir::{Format, Location, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::record::FileRecord;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -66,6 +69,39 @@ pub(super) fn at_least_once(pipeline: &Pipeline) -> impl Iterator<Item = &SinkNo
 
 fn has_position(sink: &SinkNode) -> bool {
     sink.location.format.is_table() || sink.adds_files()
+}
+
+/// Fails if a stream with another title has added rows from the same source to the same output. That is probably this one before it was
+/// renamed, and a position belongs to a title. Only the run log can tell it, because several scenarios may add rows to one table.
+pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
+    let is_in = |file: &FileRecord, place: &str| {
+        file.path.strip_prefix(place.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))
+    };
+    let is_read = |input: &FileRecord| {
+        pipeline.nodes.iter().any(|node| match &node.kind {
+            NodeKind::Source(SourceNode { location: Location { path, .. }, only_new: true, .. }) => {
+                is_in(input, path) || matcher(path).is_some_and(|glob| glob.is_match(&input.path))
+            }
+            _ => false,
+        })
+    };
+    let sinks = pipeline.sinks.iter().filter(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
+    let places: Vec<String> = sinks.map(|sink| options.connectors.written(&sink.location).path).collect();
+    let mut tried = BTreeSet::new();
+    // A damaged log must not stop a stream.
+    for record in RunLog::at(&options.root).records().unwrap_or_default() {
+        let is_other = record.stream.is_some() && record.environment == pipeline.environment && record.slug != pipeline.slug;
+        let place = places.iter().find(|place| record.outputs.iter().any(|output| is_in(output, place)));
+        let place = place.filter(|_| is_other && record.inputs.iter().any(is_read) && tried.insert(record.slug.clone()));
+        let Some(place) = place else { continue };
+        // The outputs may have been deleted since.
+        let earlier = Pipeline { slug: record.slug, ..pipeline.clone() };
+        if !Outputs::find(&earlier, options).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
+            let why = format!("the scenario `{}` has already added rows from the same source to `{place}`", record.scenario);
+            return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why });
+        }
+    }
+    Ok(())
 }
 
 impl Outputs {
