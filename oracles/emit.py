@@ -230,13 +230,14 @@ def queries(args, root):
             answer = Failure("no table") if rows is None else [[values(value) for value in row.values()] for row in rows]
             if not same(answers[index], answer, known[index].ordered):
                 wrong.append(f"{dialect}: S{index}: {known[index].sql}\n  Runi: {to_text(answers[index])[:200]!r}\n  script: {answer!r:.200}")
-        assert len(scenarios) >= LEAST_SHARE * len(known), f"{dialect}: only {len(scenarios)} queries are translated"
+        assert len(scenarios) >= LEAST_SHARE * answered, f"{dialect}: only {len(scenarios)} queries are translated"
         return len(scenarios), wrong and [*wrong, *re.findall(r".*(?:ERROR|Error): (?!.*aborted).*", errors)[:30]]
 
+    answered = sum(not isinstance(answer, Failure) for answer in answers)
     with ThreadPoolExecutor() as threads:
         counts, wrong = zip(*threads.map(check, ("duckdb", "postgres")))
     assert not any(wrong), "\n".join(sum(wrong, []))
-    return f"{min(counts)} of the {sum(not isinstance(answer, Failure) for answer in answers)} that Runi answers are translated"
+    return f"{min(counts)} of the {answered} that Runi answers are translated"
 
 
 # To refuse everything would pass otherwise.

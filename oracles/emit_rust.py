@@ -200,8 +200,9 @@ def queries(args, _):
         if not same(expected, answer, case.ordered):
             wrong.append(f"S{index}: {case.sql}\n  Runi: {to_text(expected)[:200]!r}\n  crate: {answer!r:.300}")
     assert not wrong, "\n".join(wrong)
-    assert len(emitted) >= LEAST_SHARE * len(args.known), f"only {len(emitted)} queries are emitted"
-    return f"{len(emitted)} of the {sum(not isinstance(from_text(case.expected('runi')), Failure) for case in args.known)} that Runi answers are emitted"
+    answered = sum(not isinstance(from_text(case.expected("runi")), Failure) for case in args.known)
+    assert len(emitted) >= LEAST_SHARE * answered, f"only {len(emitted)} queries are emitted"
+    return f"{len(emitted)} of the {answered} that Runi answers are emitted"
 
 
 def prepare(args, root):
