@@ -353,7 +353,7 @@ def foreign_keys(args, root):
         scenario = f'Feature: Load\n\nScenario: Load\n  @source(type=csv, path="in.csv", contract=Order) as orders\n  {sink}\n'
         space = Workspace(args, root, {"contracts/order.contract": contract, "features/load.dsl": scenario, "in.csv": "id,amount\n1,6\n"})
         if mode == "overwrite":
-            assert "tests.items" in space.run("run", exit=1)
+            assert "items`; write `mode=merge`" in space.run("run", exit=1)
         else:
             space.run("run")
         assert sql("select amount from tests.orders join tests.items using (id)") == amount
