@@ -86,7 +86,11 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
         })
     };
     let sinks = pipeline.sinks.iter().filter(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
-    let places: Vec<String> = sinks.map(|sink| options.connectors.written(&sink.location).path).collect();
+    let recorded = |location: Location| match location.database_file() {
+        Some(_) => format!("{}://{}", location.format.name(), location.path),
+        None => location.path,
+    };
+    let places: Vec<String> = sinks.map(|sink| recorded(options.connectors.written(&sink.location))).collect();
     let mut tried = BTreeSet::new();
     // A damaged log must not stop a stream.
     for record in RunLog::at(&options.root).records().unwrap_or_default() {
