@@ -5,8 +5,8 @@
 //!                           → sheet ──────────────────↗
 //! ```
 //!
-//! A [`Conversion`] turns such a file into lines of UTF-8 while it is read, so the readers of text do all the rest. Other files have no
-//! [`Reading`], and pass none of these steps.
+//! A `Conversion` turns such a file into lines of UTF-8 while it is read, so the readers of text do all the rest. Other files have no
+//! `Reading`, and pass none of these steps.
 
 mod encoding;
 pub(super) mod fixed;
