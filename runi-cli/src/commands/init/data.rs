@@ -39,7 +39,8 @@ pub(super) fn exec(target: &Path, shown: &Path, data: &[PathBuf], global: &Globa
         }
     }
     if datasets.is_empty() {
-        return Err(CommandError::usage("there are no data files").hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"));
+        return Err(CommandError::usage("these paths do not contain any data files")
+            .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"));
     }
     let name = std::path::absolute(target).ok().and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     let mut manifest = format!("[workspace]\nname = {:?}\n", name.unwrap_or_else(|| "workspace".to_owned()));

@@ -62,6 +62,14 @@ fn a_renamed_stream_does_not_add_its_rows_again() {
 }
 
 #[test]
+fn the_time_of_a_file_cannot_be_the_event_time() {
+    let space = space(&["@window(1m, on=at)", SINKS]);
+    space.runi(&["check"]).exits(0);
+    space.replace("features/stream.dsl", "stream=true", "stream=true, file_modified=at");
+    space.runi(&["check"]).exits(1).stderr_has(&["E0222", "the time of a file can change"]);
+}
+
+#[test]
 fn a_merge_keeps_the_newest_row_of_all_batches() {
     let sink = r#"@sink(type=delta, path="out/table", mode=merge, contract=Newest)"#;
     let space = space(&["@step(name=Columns)\n  @do select id, who, at, amount from events", sink]);

@@ -163,7 +163,7 @@ impl TextFormat for JsonFormat {
         let mut cells: Vec<RawCell> = Vec::new();
         let mut positions: HashMap<String, usize> = HashMap::new();
         let text = |cell: Cell| String::from_utf8_lossy(&cell.value(record, b'"')).into_owned();
-        // There is no error, because the record was already scanned for its batch.
+        // This cannot fail, because its batch has already scanned the record.
         let _ = Scanner::new(record, 0, record.len()).record(&mut |key: Cell, value: Cell| {
             let column = text(key);
             let json = matches!(value.kind(), Kind::Number | Kind::Literal | Kind::Nested);

@@ -92,7 +92,7 @@ impl TextFormat for Arc<Columns> {
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
         let mut cells = Vec::new();
-        // There is no error, because the record was already split for its batch.
+        // This cannot fail, because its batch has already split the record.
         let _ = self.cells(record, 0, |column, cell| {
             let text = (cell.kind() != Kind::Null).then(|| String::from_utf8_lossy(cell.bytes(record)).into_owned());
             cells.push(RawCell { column: self.names.get(column).cloned().unwrap_or_default(), text, json: false });
