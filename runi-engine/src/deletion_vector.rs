@@ -110,12 +110,16 @@ fn stored(vector: &DeletionVectorDescriptor, open: impl FnOnce(&str, u64) -> Res
 /// Returns the file that stores a vector, relative to the table. Returns `None` for inline vectors, absolute paths and invalid descriptors.
 pub(crate) fn file_of(vector: &DeletionVectorDescriptor) -> Option<String> {
     let text = Some(&vector.path_or_inline_dv).filter(|_| vector.storage_type == StorageType::UuidRelativePath)?;
-    let (directory, id) = text.split_at_checked(text.len().checked_sub(ID_LENGTH)?)?;
-    let name = file_name(Uuid::from_slice(&z85::decode(id).ok()?).ok()?);
+    let (directory, name) = (text.get(..text.len().checked_sub(ID_LENGTH)?)?, file_name(id_of(text)?));
     match directory {
         "" => Some(name),
         _ => directory.split(['/', '\\']).all(|part| !["", ".."].contains(&part)).then(|| format!("{directory}/{name}")),
     }
+}
+
+/// The ID at the end of the encoded path of a vector.
+pub(crate) fn id_of(text: &str) -> Option<Uuid> {
+    Uuid::from_slice(&z85::decode(text.get(text.len().checked_sub(ID_LENGTH)?..)?).ok()?).ok()
 }
 
 fn file_name(id: Uuid) -> String {

@@ -1,8 +1,11 @@
 //! Opens Delta tables on the local disk and in object stores.
 
+mod long_log;
+
 use crate::connector::object;
 use deltalake_core::logstore::{StorageConfig, commit_uri_from_version, default_logstore};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError};
+use long_log::LocalStore;
 use object_store::ObjectStoreExt;
 use object_store::prefix::PrefixStore;
 use runi_model::error::with_causes;
@@ -53,12 +56,34 @@ pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
     Ok(Some(table))
 }
 
+/// A version that has a checkpoint in one file.
+pub(crate) async fn load_version(table: &Path, version: u64) -> DeltaResult<DeltaTable> {
+    let mut table = open(table, Some(version))?;
+    table.load_version(version).await?;
+    Ok(table)
+}
+
 /// A table whose log is not read yet.
 pub(crate) fn unloaded(table: &Path) -> DeltaResult<DeltaTable> {
+    open(table, None)
+}
+
+fn open(table: &Path, last: Option<u64>) -> DeltaResult<DeltaTable> {
+    let url = url(table)?;
     match address(table) {
-        Some(address) => connect(address, &url(table)?),
-        None => DeltaTableBuilder::from_url(url(table)?)?.build(),
+        Some(address) => connect(address, &url),
+        None => DeltaTableBuilder::from_url(url.clone())?.with_storage_backend(Arc::new(LocalStore::until(last)), url).build(),
     }
+}
+
+/// The path of an entry of the log, in its table.
+pub(crate) fn entry_name(version: u64) -> String {
+    format!("_delta_log/{version:020}.json")
+}
+
+/// The path of a checkpoint, in its table.
+pub(crate) fn checkpoint_name(version: u64) -> String {
+    format!("_delta_log/{version:020}.checkpoint.parquet")
 }
 
 fn connect(address: &str, url: &Url) -> DeltaResult<DeltaTable> {

@@ -161,6 +161,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
         mode: WriteMode::OVERWRITE,
         partition: Vec::new(),
         deletion_vectors: false,
+        time_travel: None,
         metadata: false,
         contract: None,
         columns: Vec::new(),

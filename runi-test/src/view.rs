@@ -53,6 +53,7 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
         mode: WriteMode::OVERWRITE,
         partition: Vec::new(),
         deletion_vectors: false,
+        time_travel: None,
         metadata: false,
         contract: None,
         columns: written,

@@ -212,6 +212,7 @@ fn write(
         key_is_unique: false,
         partition: &[],
         deletion_vectors: false,
+        time_travel: None,
         again: false,
         root: folder,
         schema: generator.schema(),

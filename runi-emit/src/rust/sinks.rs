@@ -140,6 +140,7 @@ impl<'a> Writer<'a> {
         let refused = [
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
+            (sink.time_travel.is_some(), "`time_travel=`"),
             (!is_table && !sink.partition.is_empty(), "`partition=` for files"),
             (!is_table && sink.mode.keeps_rows(), "this `mode=` for files"),
             (sink.route == Route::Invalid && !sink.mode.key().is_empty(), "a quarantine with this `mode=`"),

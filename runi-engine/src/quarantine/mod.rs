@@ -62,6 +62,7 @@ pub(crate) fn default_sink(location: Location) -> SinkNode {
         partition: Vec::new(),
         metadata: false,
         deletion_vectors: false,
+        time_travel: None,
         columns: Vec::new(),
         origin: Origin::default(),
     }

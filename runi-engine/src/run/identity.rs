@@ -104,6 +104,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
     for sink in &mut sinks {
         sink.origin = Origin::default();
         sink.deletion_vectors = false;
+        sink.time_travel = None;
         take(&mut sink.contract);
     }
     let checks: Vec<_> = pipeline.checks.iter().map(|check| (check.input, &check.condition)).collect();

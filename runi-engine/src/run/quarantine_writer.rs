@@ -7,7 +7,7 @@ use crate::connector::Sink;
 use crate::error::EngineError;
 use crate::sink::{SinkSpec, Staged};
 use arrow::array::RecordBatch;
-use runi_model::ir::{Format, Location, Pipeline, Route, WriteMode};
+use runi_model::ir::{Format, Pipeline, Route, SinkNode};
 use runi_model::record::StageKind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl QuarantineWriter {
         let mut writer = WriterThread { slug: pipeline.slug.clone(), context: Arc::clone(context), open: Vec::new() };
         // Open the declared sinks even if they stay empty, so that each run publishes them and an invalid path fails early.
         for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
-            writer.open(&sink.name, &sink.location, &sink.mode)?;
+            writer.open(sink)?;
         }
         let run = Span::current();
         let thread = std::thread::Builder::new()
@@ -78,7 +78,8 @@ struct OpenSink {
 }
 
 impl WriterThread {
-    fn open(&mut self, name: &str, location: &Location, mode: &WriteMode) -> Result<(), EngineError> {
+    fn open(&mut self, sink: &SinkNode) -> Result<(), EngineError> {
+        let SinkNode { name, location, mode, time_travel, .. } = sink;
         let is_flat = matches!(location.format, Format::Csv(_));
         let schema = crate::quarantine::schema_for(&location.format)?;
         let RunContext { root, run_id, again, .. } = &*self.context;
@@ -89,6 +90,7 @@ impl WriterThread {
             key_is_unique: false,
             partition: &[],
             deletion_vectors: false,
+            time_travel: *time_travel,
             renamed: Vec::new(),
             again: again.contains(name),
             root,
@@ -135,7 +137,7 @@ impl WriterThread {
         }
         if self.open.is_empty() {
             let sink = crate::quarantine::default_sink(crate::quarantine::default_location(&self.slug, &self.context.run_id));
-            self.open(&sink.name, &sink.location, &sink.mode)?;
+            self.open(&sink)?;
         }
         // The rows share one copy of each title, but an output needs a copy for each row.
         for batch in divide(batch, usize::MAX) {

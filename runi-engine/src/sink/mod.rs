@@ -60,8 +60,8 @@ use std::sync::atomic::AtomicBool;
 pub use batch::{Batch, NO_POSITION, NewPosition, PositionChange};
 pub(crate) use batch::{Decision, LastBatch, TableState};
 pub use claim::Claims;
+pub(crate) use delta::{Compaction, forget_position, stored_position};
 pub use delta::{ExistingTable, TableChange, TableVersion, Task};
-pub(crate) use delta::{forget_position, stored_position};
 pub(crate) use journal::is_publishing;
 pub use journal::{PublishJournal, Recovered, Unfinished, recover};
 pub(crate) use local::{publish as publish_local, publish_table};
@@ -92,6 +92,8 @@ pub struct SinkSpec<'a> {
     pub partition: &'a [String],
     /// Whether a Delta table starts to mark removed rows, if it does not do so already.
     pub deletion_vectors: bool,
+    /// How long a Delta table keeps its earlier versions from now on.
+    pub time_travel: Option<runi_model::scalar::Duration>,
     /// Whether to add rows even if an earlier run has added the same rows.
     pub again: bool,
     /// The workspace. Relative paths start here and must not leave it.
@@ -123,6 +125,7 @@ impl<'a> SinkSpec<'a> {
             key_is_unique: contracts().any(|contract| contract.keys.iter().any(|key| key.columns == sink.mode.key())),
             partition: &sink.partition,
             deletion_vectors: sink.deletion_vectors,
+            time_travel: sink.time_travel,
             again: false,
             root,
             schema,

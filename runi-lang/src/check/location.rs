@@ -164,6 +164,8 @@ pub(crate) struct Endpoint {
     pub(crate) metadata: bool,
     /// For a sink, whether its table marks removed rows.
     pub(crate) deletion_vectors: bool,
+    /// For a sink, how long its table keeps earlier versions.
+    pub(crate) time_travel: Option<runi_model::scalar::Duration>,
     /// For a source, whether it reads only what is new.
     pub(crate) since: Option<Since>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
@@ -223,6 +225,7 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
     let since = arguments.since(location.as_ref()).or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
     let deletion_vectors = kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
+    let time_travel = arguments.time_travel(location.as_ref());
     if location.is_some() {
         arguments.report_unknown();
     }
@@ -238,6 +241,7 @@ pub(crate) fn resolve_endpoint(ctx: &Ctx<'_>, kind: EndpointKind, slug: &str, na
         by,
         metadata,
         deletion_vectors,
+        time_travel,
         since,
         previous: false,
         is_unbounded,

@@ -354,6 +354,7 @@ fn check_sink(
             partition,
             metadata: endpoint.metadata && !is_quarantine,
             deletion_vectors: endpoint.deletion_vectors,
+            time_travel: endpoint.time_travel,
             contract: entry.map(|entry| entry.binding),
             columns,
             origin: checker.origin(sink.range),

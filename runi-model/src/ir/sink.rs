@@ -2,6 +2,7 @@
 
 use super::{ContractBinding, Location, NodeId, Origin, WriteMode};
 use crate::contract::Mask;
+use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -26,6 +27,9 @@ pub struct SinkNode {
     /// Whether a Delta table marks removed rows, so that their files need not be written again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletion_vectors: bool,
+    /// How long a Delta table keeps its earlier versions. `None` leaves this to the table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_travel: Option<Duration>,
     /// The output columns, in order: the fields of the contract, or the columns of the input.
     pub columns: Vec<SinkColumn>,
     pub origin: Origin,

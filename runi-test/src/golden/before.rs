@@ -136,6 +136,7 @@ impl Before {
             partition: Vec::new(),
             metadata: false,
             deletion_vectors: false,
+            time_travel: None,
             ..self.sink.clone()
         };
         sink.columns.iter_mut().for_each(|column| (column.mask, column.category) = (None, None));

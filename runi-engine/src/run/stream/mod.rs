@@ -146,7 +146,7 @@ impl<'p> Stream<'p> {
         }
         self.open.take_if(|_| outcome.record.status != RunStatus::Succeeded);
         if let Some(open) = &mut self.open {
-            open.outputs.committed(&batch, self.pipeline, &self.options);
+            open.outputs.committed(&batch, self.pipeline, &self.options, self.follows);
             open.follower.iter().for_each(|follower| follower.committed(self.follows));
             // The user has not accepted gaps that appear later.
             self.options.stream.accepts_gaps = false;

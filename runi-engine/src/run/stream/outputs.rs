@@ -12,7 +12,7 @@ use crate::record::RunLog;
 use crate::run::context::RunContext;
 use crate::run::position::{Position, agree, stored};
 use crate::run::{RunOptions, series};
-use crate::sink::{ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
+use crate::sink::{Compaction, ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_model::glob::matcher;
@@ -20,6 +20,7 @@ use runi_model::ir::{Format, Location, NodeKind, Pipeline, Route, SinkNode, Sour
 use runi_model::record::FileRecord;
 use serde::Deserialize;
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,8 @@ use std::sync::Arc;
 
 /// After this many batches, the small files of a Delta table are combined. Otherwise each commit would take longer than the one before.
 const COMPACT_AFTER: u64 = 100;
+/// A stream that follows starts to write the combined files this many batches before, so that it does not have to wait for them.
+const COMPACT_EARLY: u64 = 20;
 /// A Delta table keeps this many of the last positions, and those with which its files were combined. A restore can go back to them.
 const KEPT_POSITIONS: usize = 20;
 
@@ -44,6 +47,8 @@ pub(super) struct Outputs {
     /// Distinguishes the files of this stream from those of others in the same directory.
     mark: String,
     positions: Vec<PositionFile>,
+    /// Those that have started, by the name of their sink.
+    compactions: BTreeMap<String, Compaction>,
 }
 
 #[derive(Clone)]
@@ -153,7 +158,7 @@ impl Outputs {
         let states = tables
             .into_iter()
             .find_map(|(_, position)| position.stream.map(|(before, after)| if position.id == id { after } else { before }));
-        Ok((Self { id, found, is_ahead, attempts, recent, mark, positions }, states.unwrap_or_default()))
+        Ok((Self { id, found, is_ahead, attempts, recent, mark, positions, compactions: BTreeMap::new() }, states.unwrap_or_default()))
     }
 
     /// Whether earlier runs have read something.
@@ -188,28 +193,44 @@ impl Outputs {
     }
 
     /// Notes that all outputs have got a batch, and looks after the tables.
-    pub(super) fn committed(&mut self, batch: &StreamBatch, pipeline: &Pipeline, options: &RunOptions) {
+    pub(super) fn committed(&mut self, batch: &StreamBatch, pipeline: &Pipeline, options: &RunOptions, follows: bool) {
         let Some(NewPosition { id, .. }) = batch.change.next else { return };
         self.id = id;
         self.found = pipeline.sinks.iter().map(|sink| (sink.name.clone(), id)).collect();
         self.positions.iter_mut().for_each(|file| file.id = id);
         let is_due = batch.record.batches.is_multiple_of(COMPACT_AFTER);
+        let starts_early = follows && (batch.record.batches + COMPACT_EARLY).is_multiple_of(COMPACT_AFTER);
         self.recent.extend((!is_due).then_some(id));
         let old = if self.recent.len() > KEPT_POSITIONS { self.recent.pop_front() } else { None };
         for sink in pipeline.sinks.iter().filter(|sink| sink.location.format == Format::Delta) {
             let location = options.connectors.written(&sink.location);
             let path = if location.scheme().is_some() { PathBuf::from(&location.path) } else { options.root.join(&location.path) };
-            // If one of these two steps fails, the rows are still correct, and `runi table` can do its work.
+            // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
             if let Some(Err(error)) = old.map(|old| forget_position(&path, &series(&options.project, pipeline), old)) {
                 tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
             }
-            if is_due
-                && let Err(error) =
-                    ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt)).and_then(|table| table.combine_newest())
-            {
-                tracing::warn!(sink = sink.name, %error, "cannot combine the files of a table");
+            let table = || ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
+            let done = if is_due {
+                self.look_after(&sink.name, table)
+            } else if starts_early && sink.mode == WriteMode::Append && !self.compactions.contains_key(&sink.name) {
+                table().and_then(Compaction::start).map(|started| _ = self.compactions.insert(sink.name.clone(), started))
+            } else {
+                Ok(())
+            };
+            if let Err(error) = done {
+                tracing::warn!(sink = sink.name, %error, "cannot combine the files of a table, or delete its old versions");
             }
         }
+    }
+
+    fn look_after(&mut self, sink: &str, table: impl Fn() -> Result<ExistingTable, EngineError>) -> Result<(), EngineError> {
+        let table = table()?;
+        let combined = match self.compactions.entry(sink.to_owned()) {
+            Entry::Occupied(started) if !started.get().is_ready() => Ok(()),
+            Entry::Occupied(started) => started.remove().commit(),
+            Entry::Vacant(_) => Compaction::start(table.clone()).and_then(Compaction::commit),
+        };
+        table.expire().and(combined)
     }
 }
 

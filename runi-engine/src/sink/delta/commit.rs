@@ -4,6 +4,7 @@
 //! keep rows that somebody else has added in the meantime.
 
 use super::data_file::{NewFile, file_id, with_original_paths};
+use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::position::{Positions, StagedPosition};
 use super::replace::Replaced;
 use super::restore::{Undo, is_undone};
@@ -53,6 +54,9 @@ pub(super) struct Change {
     /// See [`Batch::mask_keys`].
     #[serde(default)]
     mask_key: Option<i64>,
+    /// Whether a stream makes the commit. Its table gets more checkpoints.
+    #[serde(default)]
+    pub(super) is_stream: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +115,7 @@ impl Change {
             found_parts: 0,
             position: None,
             mask_key: None,
+            is_stream: batch.position.as_ref().is_some_and(|position| position.is_stream),
         }
     }
 
@@ -127,6 +132,7 @@ impl Change {
             found_parts: 0,
             position: None,
             mask_key: None,
+            is_stream: false,
         }
     }
 
@@ -155,6 +161,9 @@ impl Change {
         staging: &mut Staging,
     ) -> Result<Option<(Entry, Option<i64>)>, CommitError> {
         let found = load(&self.table.path).await?;
+        if found.is_none() && self.is_stream {
+            self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
+        }
         let last = match &found {
             Some(found) => self.marks.last_batch(found).await?,
             None => None,
@@ -239,7 +248,7 @@ impl Change {
             let state = new.snapshot()?;
             let adds = self.files.iter().map(|file| Action::Add(file.action()));
             let properties = properties.with_application_transactions(self.transactions().collect());
-            let (protocol, metadata) = (state.protocol().clone(), state.metadata().clone());
+            let (protocol, metadata) = (state.protocol().clone(), with_time_travel(state.metadata().clone(), self.table.time_travel)?);
             let (protocol, metadata) =
                 if self.table.deletion_vectors { vectors::enable(&protocol, metadata)? } else { (protocol, metadata) };
             let actions = [Action::Protocol(protocol.clone()), Action::Metadata(metadata.clone())].into_iter().chain(adds).collect();
@@ -311,11 +320,15 @@ impl Change {
     /// Changes the columns and the features of the table, if this is necessary.
     fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
         let schema = self.table.new_schema(state).map_err(CommitError::Refused)?;
-        let metadata = schema.map(|schema| state.metadata().clone().with_schema(&schema)).transpose().map_err(DeltaTableError::from)?;
-        if !self.table.deletion_vectors || vectors::are_enabled(state) {
-            return Ok(metadata.map(Action::Metadata).into_iter().collect());
+        let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
+        if let Some(schema) = &schema {
+            metadata = metadata.with_schema(schema).map_err(DeltaTableError::from)?;
         }
-        let (protocol, metadata) = vectors::enable(state.protocol(), metadata.unwrap_or_else(|| state.metadata().clone()))?;
+        if !self.table.deletion_vectors || vectors::are_enabled(state) {
+            let is_changed = schema.is_some() || metadata.configuration() != state.metadata().configuration();
+            return Ok(is_changed.then_some(Action::Metadata(metadata)).into_iter().collect());
+        }
+        let (protocol, metadata) = vectors::enable(state.protocol(), metadata)?;
         Ok(vec![Action::Protocol(protocol), Action::Metadata(metadata)])
     }
 

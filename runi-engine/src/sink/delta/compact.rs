@@ -1,19 +1,28 @@
 //! Combines small files of a table, and leaves out their deleted rows.
 
-use super::Table;
+use super::commit::{Change, Purpose};
 use super::data_file::NewFile;
 use super::old_files::{ListedFile, OldFile, list};
-use super::parts::{note, parts};
+use super::parts::{keep_last, note, parts};
 use super::replace::write_rows;
+use super::{ACCESS, ExistingTable, Table};
+use crate::blocking::block_on;
+use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::sink::staging::Staging;
 use arrow::datatypes::Schema;
+use deltalake_core::DeltaResult;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::JoinHandle;
 use uuid::Uuid;
+
+/// A stream only replaces its last commit, so its files need not name all of theirs. A file can have millions of them.
+const NAMED_PARTS: usize = 1000;
 
 /// Groups of files that fit into one file of the size that the table wants. The files of a group are in the same partition.
 pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
@@ -44,7 +53,7 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 /// As [`groups`], without the old files that are larger than all later ones of their group together.
-pub(super) fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
+fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     let newest = |group: Vec<ListedFile>| {
         let mut later: u64 = group.iter().map(|file| file.bytes).sum();
         let is_large = |file: &ListedFile| {
@@ -57,16 +66,89 @@ pub(super) fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 impl Table {
-    /// Writes the rows of a group to one file, with the columns of this table.
-    pub(super) fn combine(&self, group: &[ListedFile], staging: &mut Staging) -> Result<NewFile, EngineError> {
+    /// Writes the rows of a group to one file, with the columns of this table. The file names the commits of its last `named` parts.
+    pub(super) fn combine(&self, group: &[ListedFile], id: Uuid, named: usize, staging: &mut Staging) -> Result<NewFile, EngineError> {
         let files = self.old_files(group.to_vec())?;
-        let parts: Vec<_> = files.iter().flat_map(parts).collect();
+        let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
+        keep_last(&mut parts, named);
         let rows = files.iter().map(|file| file.count(false) as u64).sum();
         let partition = files.first().map(|file| file.partition.clone()).unwrap_or_default();
         let (staged, output) = staging.create()?;
         let files: Vec<&OldFile> = files.iter().collect();
         let schema: Schema = (&self.schema).try_into_arrow().map_err(EngineError::engine("cannot read the columns of a table"))?;
         let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output).map_err(|error| error.at(&self.sink, &self.path))?;
-        Ok(NewFile::new((Uuid::now_v7(), 0), partition, rows, bytes, staged))
+        Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
+    }
+}
+
+/// Combines the small files that a stream has added last. A thread writes the new files, so the stream can go on.
+///
+/// It leaves out the larger files, so that frequent compactions do not write the same rows again and again.
+pub(crate) struct Compaction {
+    table: ExistingTable,
+    groups: Vec<Vec<ListedFile>>,
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Result<Combined, EngineError>>>,
+}
+
+type Combined = (Vec<NewFile>, Staging);
+
+impl Compaction {
+    pub(crate) fn start(table: ExistingTable) -> Result<Self, EngineError> {
+        let groups = table.with_state(newest_groups)?;
+        let stop = Arc::new(AtomicBool::new(false));
+        // The table itself stays free for the batches of the stream.
+        let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
+        // These names are less than those of the files that the stream adds from now on.
+        let work: Vec<_> = groups.iter().map(|group| (group.clone(), Uuid::now_v7())).collect();
+        let writer = table.table.clone();
+        let thread = std::thread::Builder::new().name("compaction".to_owned()).spawn(move || {
+            let files = work.iter().map(|(group, id)| writer.combine(group, *id, NAMED_PARTS, &mut staging)).collect::<Result<_, _>>()?;
+            Ok((files, staging))
+        });
+        Ok(Self { table, groups, stop, thread: Some(thread.map_err(EngineError::engine(ACCESS))?) })
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Waits for the new files, and commits them. Does nothing if somebody has changed the old files or the columns since the start.
+    pub(crate) fn commit(mut self) -> Result<(), EngineError> {
+        let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else { return Ok(()) };
+        let (mut files, _written) = thread.join().map_err(|_| EngineError::bug("cannot combine files", "the thread panicked"))??;
+        let (mut staging, table) = (self.table.claim()?, &self.table.table);
+        let is_unchanged = self.table.with_state(|state| {
+            let vectors: BTreeMap<_, _> = list(state).into_iter().map(|file| (file.name, file.vector)).collect();
+            *state.schema() == table.schema && self.groups.iter().flatten().all(|file| vectors.get(&file.name) == Some(&file.vector))
+        })?;
+        if !is_unchanged {
+            return Ok(());
+        }
+        // After a kill, the files must belong to the claim that has the publish.
+        for file in &mut files {
+            let (staged, _) = staging.create()?;
+            std::fs::rename(&file.staged, &staged).map_err(EngineError::io("rename", &staged))?;
+            file.staged = staged;
+        }
+        let replaced = self.groups.iter().flatten().map(|file| file.name.clone()).collect();
+        let mut change = Change::upkeep(table, Purpose::Compact, files, replaced);
+        change.is_stream = true;
+        self.table.commit(change, staging, &Connectors::default(), || Ok(()))
+    }
+}
+
+impl Drop for Compaction {
+    /// Waits, so that the staged files are removed before the process ends.
+    fn drop(&mut self) {
+        self.stop.store(true, Relaxed);
+        self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl ExistingTable {
+    fn with_state<T>(&self, read: impl FnOnce(&DeltaTableState) -> T) -> Result<T, EngineError> {
+        let found: DeltaResult<T> = block_on(ACCESS, self.load())?.and_then(|found| found.snapshot().map(read));
+        found.map_err(|error| self.table.failed(error))
     }
 }

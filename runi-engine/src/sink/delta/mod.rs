@@ -1,9 +1,11 @@
 //! Writes Delta tables: Parquet files, and a commit that adds them to the table.
 
+mod checkpoint;
 mod commit;
 mod compact;
 mod data_file;
 mod erase;
+mod expire;
 mod history;
 mod old_files;
 mod parts;
@@ -21,6 +23,7 @@ mod vacuum;
 mod vectors;
 mod widen;
 
+pub(crate) use compact::Compaction;
 pub(crate) use position::{forget_position, stored_position};
 pub(super) use sink::open;
 pub(super) use step::TableStep;
@@ -40,6 +43,7 @@ use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaTable, DeltaTableError};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::WriteMode;
+use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -60,6 +64,9 @@ pub(super) struct Table {
     /// Whether the commit enables deletion vectors, unless the table has them already.
     #[serde(default)]
     deletion_vectors: bool,
+    /// How long the table keeps its earlier versions after the commit.
+    #[serde(default)]
+    time_travel: Option<Duration>,
     /// Whether to add rows that the table has already.
     #[serde(skip)]
     again: bool,
@@ -87,6 +94,7 @@ impl Table {
             mode: spec.mode.clone(),
             partitioned_by: spec.partition.to_vec(),
             deletion_vectors: spec.deletion_vectors,
+            time_travel: spec.time_travel,
             again: spec.again,
             schema,
             notes,

@@ -48,6 +48,14 @@ pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part>
     remaining.collect()
 }
 
+/// Makes one part without an ID of all but the last `count` parts.
+pub(super) fn keep_last(parts: &mut Vec<Part>, count: usize) {
+    if let Some(earlier) = parts.len().checked_sub(count).filter(|earlier| *earlier > 1) {
+        let rows = parts.drain(..earlier).map(|part| part.1).sum();
+        parts.insert(0, Part(None, rows));
+    }
+}
+
 /// The parts that the file itself lists. `None` if they do not cover its rows.
 fn noted(file: &FileMetaData) -> Option<Vec<Part>> {
     let pairs = file.key_value_metadata()?;

@@ -1,9 +1,9 @@
 //! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if this entry does not exist yet.
 
+use super::checkpoint::Checkpoints;
 use super::commit::{Change, CommitError, Entry};
 use super::data_file::NewFile;
 use super::storage::{EntryId, Placed, Storage, storage};
-use super::vacuum::delete;
 use super::{ACCESS, Table, load};
 use crate::blocking::block_on;
 use crate::error::EngineError;
@@ -14,8 +14,7 @@ use crate::sink::path::relocate;
 use crate::sink::publish::Ending;
 use crate::sink::staging::Staging;
 use crate::sink::temp::{self, TRIES, create_in};
-use deltalake_core::table::config::TablePropertiesExt;
-use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
@@ -32,17 +31,9 @@ pub(in crate::sink) struct TableStep {
     /// The entry of the version before.
     previous: Option<EntryId>,
     checkpoint_interval: u64,
-    /// Whether the table gets more checkpoints than it asks for.
-    #[serde(default)]
-    is_stream: bool,
     /// The last commit of this sink before this one.
     before: Option<i64>,
 }
-
-/// A commit reads the entries after the last checkpoint several times. So a stream adds a checkpoint after this many versions.
-const STREAM_INTERVAL: u64 = 10;
-/// Such a checkpoint is deleted after this many versions, when no reader needs it any more.
-const STREAM_CHECKPOINT_AGE: u64 = 10 * STREAM_INTERVAL;
 
 const CHANGED: &str = "was not written: somebody else changed it while the run published";
 
@@ -71,9 +62,8 @@ impl Table {
         }
         let mut change = Change::new(self, batch, files);
         let planned = block_on(ACCESS, change.plan(batch, keys, staging))?;
-        let is_stream = batch.position.as_ref().is_some_and(|position| position.is_stream);
         match planned.map_err(|error| self.cannot_commit(error))? {
-            Some((entry, before)) => self.stage(change, entry, before, is_stream, staging),
+            Some((entry, before)) => self.stage(change, entry, before, staging),
             None => Ok(LocalStep::Unchanged),
         }
     }
@@ -89,7 +79,7 @@ impl Table {
             Ok((change.entry(found.as_ref()).await?, before))
         })?;
         let (entry, before) = planned.map_err(|error| self.cannot_commit(error))?;
-        self.stage(change, entry, before, false, staging)
+        self.stage(change, entry, before, staging)
     }
 
     pub(super) fn cannot_commit(&self, error: CommitError) -> EngineError {
@@ -100,14 +90,7 @@ impl Table {
         }
     }
 
-    fn stage(
-        &self,
-        change: Change,
-        entry: Entry,
-        before: Option<i64>,
-        is_stream: bool,
-        staging: &mut Staging,
-    ) -> Result<LocalStep, EngineError> {
+    fn stage(&self, change: Change, entry: Entry, before: Option<i64>, staging: &mut Staging) -> Result<LocalStep, EngineError> {
         let (path, file) = staging.create()?;
         write_synced(file, &entry.text).map_err(EngineError::io("write", &self.path))?;
         let (storage, files) = (storage(&self.path), change.placed());
@@ -115,33 +98,12 @@ impl Table {
         storage.prepare(&path, &files)?;
         let Entry { version, checkpoint_interval, .. } = entry;
         let previous = entry_before(&*storage, version)?;
-        Ok(LocalStep::Table(Box::new(TableStep { change, entry: path, version, previous, checkpoint_interval, is_stream, before })))
+        Ok(LocalStep::Table(Box::new(TableStep { change, entry: path, version, previous, checkpoint_interval, before })))
     }
 }
 
 fn entry_before(storage: &dyn Storage, version: u64) -> Result<Option<EntryId>, EngineError> {
     version.checked_sub(1).map_or(Ok(None), |previous| storage.entry(previous))
-}
-
-async fn create_checkpoint(path: &Path) -> DeltaResult<()> {
-    let Some(table) = load(path).await? else { return Ok(()) };
-    checkpoints::create_checkpoint(&table, None).await?;
-    if table.snapshot()?.table_config().enable_expired_log_cleanup() {
-        checkpoints::cleanup_metadata(&table, None).await?;
-    }
-    Ok(())
-}
-
-/// Adds a checkpoint between those that the table asks for, and deletes the `old` one of this kind.
-async fn move_checkpoint(path: &Path, old: Option<u64>) -> DeltaResult<()> {
-    let Some(table) = load(path).await? else { return Ok(()) };
-    checkpoints::create_checkpoint(&table, None).await?;
-    let Some(old) = old else { return Ok(()) };
-    // If the log begins with it, later versions need it.
-    if table.log_store().read_commit_entry(old.saturating_sub(1)).await?.is_some() {
-        delete(&table, vec![format!("_delta_log/{old:020}.checkpoint.parquet")]).await?;
-    }
-    Ok(())
 }
 
 pub(super) fn write_synced(mut file: File, text: &[u8]) -> io::Result<()> {
@@ -219,13 +181,9 @@ impl TableStep {
     /// errors of the checkpoint are only logged.
     fn complete(&self, storage: &dyn Storage, version: u64) -> Result<Ending, EngineError> {
         storage.sync(version)?;
-        let is_asked = |version: u64| (version + 1).is_multiple_of(self.checkpoint_interval);
-        if is_asked(version) || self.is_stream && (version + 1).is_multiple_of(STREAM_INTERVAL) {
-            let created = if is_asked(version) {
-                block_on(ACCESS, create_checkpoint(self.table()))
-            } else {
-                block_on(ACCESS, move_checkpoint(self.table(), version.checked_sub(STREAM_CHECKPOINT_AGE).filter(|old| !is_asked(*old))))
-            };
+        let checkpoints = Checkpoints { interval: self.checkpoint_interval, is_stream: self.change.is_stream };
+        if checkpoints.is_due(version) {
+            let created = block_on(ACCESS, checkpoints.create(self.table(), version));
             let created = created.and_then(|created| created.map_err(|error| self.change.table.failed(error)));
             if let Err(error) = created.and_then(|()| storage.remove_parts(version)) {
                 tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");

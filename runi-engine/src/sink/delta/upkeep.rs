@@ -1,7 +1,7 @@
 //! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
 
 use super::commit::{Change, CommitError, Purpose};
-use super::compact::{groups, newest_groups};
+use super::compact::groups;
 use super::old_files::ListedFile;
 use super::restore::Undo;
 use super::widen::Widened;
@@ -25,6 +25,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
 
 /// What to do with a table. None of it changes its rows, except for [`Task::Restore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +79,7 @@ pub struct TableVersion {
 }
 
 /// An existing table.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ExistingTable {
     root: PathBuf,
     pub(super) table: Table,
@@ -111,6 +112,7 @@ impl ExistingTable {
             mode: WriteMode::Append,
             partitioned_by: state.metadata().partition_columns().to_vec(),
             deletion_vectors: false,
+            time_travel: None,
             again: false,
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
@@ -176,21 +178,14 @@ impl ExistingTable {
         self.write(task).map_err(|error| self.failed(error))
     }
 
-    /// Combines only the small files that were added last, so that frequent calls do not write the same rows again and again.
-    pub(crate) fn combine_newest(&self) -> Result<(), EngineError> {
-        let mut staging = self.claim()?;
-        let found = block_on(ACCESS, self.load())?.map_err(|error| self.table.failed(error))?;
-        let groups = newest_groups(found.snapshot().map_err(|error| self.table.failed(error))?);
-        if groups.is_empty() {
-            return Ok(());
-        }
-        let change = rewritten(&self.table, groups, &mut staging)?;
-        self.commit(change, staging, &Connectors::default(), || Ok(()))
+    pub(super) fn claim(&self) -> Result<Staging, EngineError> {
+        self.staging(&self.table.path, Arc::clone(&self.interrupt))
     }
 
-    pub(super) fn claim(&self) -> Result<Staging, EngineError> {
+    /// Claims `target`, and stages files where those of the table are staged.
+    pub(super) fn staging(&self, target: &Path, interrupt: Arc<AtomicBool>) -> Result<Staging, EngineError> {
         let place = if address(&self.table.path).is_some() { &self.root } else { &self.table.path };
-        Staging::open(&self.root, Arc::clone(&self.interrupt), Claims::default(), &self.table.path, place)
+        Staging::open(&self.root, interrupt, Claims::default(), target, place)
     }
 
     fn write(&self, task: Task<'_>) -> Result<TableChange, EngineError> {
@@ -298,7 +293,7 @@ impl TableVersion {
 
 /// The change that replaces each group with one file.
 fn rewritten(table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging) -> Result<Change, EngineError> {
-    let files = groups.iter().map(|group| table.combine(group, staging)).collect::<Result<_, _>>()?;
+    let files = groups.iter().map(|group| table.combine(group, Uuid::now_v7(), usize::MAX, staging)).collect::<Result<_, _>>()?;
     Ok(Change::upkeep(table, Purpose::Compact, files, groups.into_iter().flatten().map(|file| file.name).collect()))
 }
 

@@ -80,6 +80,7 @@ pub(crate) fn spec<'a>(root: &'a Path, location: &'a Location, schema: SchemaRef
         key_is_unique: false,
         partition: &[],
         deletion_vectors: false,
+        time_travel: None,
         renamed: Vec::new(),
         again: false,
         root,

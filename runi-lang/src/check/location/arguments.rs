@@ -12,6 +12,7 @@ use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
     CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, System, is_bucket, scheme,
 };
+use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
 
 /// The arguments of one source or sink, by name.
@@ -35,7 +36,8 @@ impl Arguments<'_, '_> {
     /// Reports that `expected` is missing, at a misspelled argument or at the tag.
     pub(super) fn report_missing(&mut self, expected: &str, help: &str) {
         let is_known = |key: &str| {
-            ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors"].contains(&key)
+            ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors", "time_travel"]
+                .contains(&key)
                 || CONNECTOR_TYPES.iter().any(|ty| ty.arguments.iter().any(|(name, _)| *name == key))
         };
         let is_misspelled = |key: &String| !is_known(key) && nearest(key, &[expected.to_owned()]).is_some();
@@ -314,6 +316,19 @@ impl Arguments<'_, '_> {
         Some(Since::Column(SinceColumn { name: since.text, lookback, place: since.place }))
     }
 
+    /// `time_travel=` of a sink with a Delta table.
+    pub(super) fn time_travel(&mut self, location: Option<&Location>) -> Option<Duration> {
+        location.filter(|location| self.kind == EndpointKind::Sink && location.format == Format::Delta)?;
+        let value = self.values.get("time_travel").cloned()?;
+        let (message, help) = match value.text.parse::<Duration>() {
+            Ok(time) if time.ms >= 60_000 => return Some(time),
+            Ok(_) => ("`time_travel=` must be at least `1m`".to_owned(), "choose a time that is longer than any read of the table"),
+            Err(why) => (format!("`time_travel=` must be a duration, not `{}`", value.text), why),
+        };
+        self.report(value.place, message, help);
+        None
+    }
+
     /// The mode of a sink. Reports arguments that belong to another one.
     pub(super) fn mode(&mut self, location: Option<&Location>) -> Mode {
         if self.kind == EndpointKind::Source {
@@ -397,7 +412,9 @@ impl Arguments<'_, '_> {
             EndpointKind::Source => vec!["type", "contract", "since", "lookback", "stream"],
             EndpointKind::Sink => vec!["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata"],
         };
-        known.extend((self.kind == EndpointKind::Sink && ty == "delta").then_some("deletion_vectors"));
+        if self.kind == EndpointKind::Sink && ty == "delta" {
+            known.extend(["deletion_vectors", "time_travel"]);
+        }
         known.extend(ConnectorType::find(&ty).into_iter().flat_map(|ty| ty.arguments).map(|(name, _)| name));
         known.extend(super::shapes::names(self.kind, &ty));
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();

@@ -118,16 +118,11 @@ impl Storage for Directory<'_> {
         synced.map_err(EngineError::io("write", &log))
     }
 
-    /// The library writes a file `x` as `x#1` first.
+    /// The library writes a file `x` as `x#1` first, or with the next number that is free.
     fn remove_parts(&self, version: u64) -> Result<(), EngineError> {
-        let log = self.log();
-        let ours = [format!("{version:020}.checkpoint"), "_last_checkpoint".to_owned()];
-        for entry in std::fs::read_dir(&log).map_err(EngineError::io("read", &log))? {
-            let path = entry.map_err(EngineError::io("read", &log))?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if name.contains('#') && ours.iter().any(|start| name.starts_with(start)) {
-                temp::remove(&path)?;
-            }
+        for name in [format!("{version:020}.checkpoint.parquet"), "_last_checkpoint".to_owned()] {
+            let parts = (1..).map(|number: u32| self.log().join(format!("{name}#{number}")));
+            parts.take_while(|part| part.exists()).try_for_each(|part| temp::remove(&part).map(drop))?;
         }
         Ok(())
     }
