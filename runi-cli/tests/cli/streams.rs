@@ -6,6 +6,7 @@ mod log;
 mod refused;
 mod tables;
 mod updates;
+mod upkeep;
 mod watermarks;
 
 use crate::support::Space;

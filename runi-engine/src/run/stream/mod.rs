@@ -62,11 +62,13 @@ pub struct StreamOptions {
     pub batch_records: usize,
     /// The most memory for held rows, in bytes. Further rows wait in temporary files.
     pub cache_bytes: usize,
+    /// After this many batches, the small files of a Delta table are combined, and its old versions are deleted.
+    pub upkeep_batches: u64,
 }
 
 impl Default for StreamOptions {
     fn default() -> Self {
-        Self { closes: false, accepts_gaps: false, batch_records: 500_000, cache_bytes: usize::MAX }
+        Self { closes: false, accepts_gaps: false, batch_records: 500_000, cache_bytes: usize::MAX, upkeep_batches: 100 }
     }
 }
 

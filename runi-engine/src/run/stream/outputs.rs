@@ -26,10 +26,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// After this many batches, the small files of a Delta table are combined. Otherwise each commit would take longer than the one before.
-const COMPACT_AFTER: u64 = 100;
-/// A stream that follows starts to write the combined files this many batches before, so that it does not have to wait for them.
-const COMPACT_EARLY: u64 = 20;
 /// A Delta table keeps this many of the last positions, and those with which its files were combined. A restore can go back to them.
 const KEPT_POSITIONS: usize = 20;
 
@@ -142,7 +138,7 @@ impl Outputs {
             positions.push(PositionFile { sink: sink.name.clone(), location, path, id: position.id });
             tables.push((sink, position));
         }
-        let recent = tables.first().map(|(_, position)| recent(position)).unwrap_or_default();
+        let recent = tables.first().map(|(_, position)| recent(position, options.stream.upkeep_batches)).unwrap_or_default();
         let (id, found) = match agree(&mut tables, true) {
             // A snapshot gives all followers the same rows, also one that is new or restored.
             Err(_) if pipeline.followed_table().is_some() => {
@@ -198,8 +194,10 @@ impl Outputs {
         self.id = id;
         self.found = pipeline.sinks.iter().map(|sink| (sink.name.clone(), id)).collect();
         self.positions.iter_mut().for_each(|file| file.id = id);
-        let is_due = batch.record.batches.is_multiple_of(COMPACT_AFTER);
-        let starts_early = follows && (batch.record.batches + COMPACT_EARLY).is_multiple_of(COMPACT_AFTER);
+        let every = options.stream.upkeep_batches;
+        let is_due = batch.record.batches.is_multiple_of(every);
+        // So it does not have to wait for the combined files.
+        let starts_early = follows && (batch.record.batches + every / 5).is_multiple_of(every);
         self.recent.extend((!is_due).then_some(id));
         let old = if self.recent.len() > KEPT_POSITIONS { self.recent.pop_front() } else { None };
         for sink in pipeline.sinks.iter().filter(|sink| sink.location.format == Format::Delta) {
@@ -269,8 +267,8 @@ impl Files {
 }
 
 /// What [`Outputs::committed`] has left to delete after this position.
-fn recent(position: &Position) -> VecDeque<i64> {
-    let own = position.stream.as_ref().filter(|(_, after)| !after.batches.is_multiple_of(COMPACT_AFTER)).map(|_| position.id);
+fn recent(position: &Position, upkeep_batches: u64) -> VecDeque<i64> {
+    let own = position.stream.as_ref().filter(|(_, after)| !after.batches.is_multiple_of(upkeep_batches)).map(|_| position.id);
     let mut all: VecDeque<i64> = position.recent.iter().copied().chain(own).collect();
     all.split_off(all.len().saturating_sub(KEPT_POSITIONS))
 }
