@@ -5,12 +5,14 @@ The broker is the mock of librdkafka, which runs in this process. Needs `pip ins
 
 import argparse
 import json
+import os
 import re
 import shutil
 import statistics
 import subprocess
 import sys
 import time
+from itertools import count, takewhile
 from pathlib import Path
 
 import duckdb
@@ -97,10 +99,31 @@ def throughput(args, producer, broker):
         print(f"{args.events:,} events, {name}: {cpu:.2f} s of CPU, {wall:.2f} s, {rss:.0f} MiB", flush=True)
 
 
+def age(table, versions):
+    """Gives a table as many files as this number of commits would leave. They are links to empty files, which nobody reads."""
+    log, found = table / "_delta_log", DeltaTable(str(table))
+    found.create_checkpoint()
+    (log / f"{found.version():020}.checkpoint.parquet").rename(log / f"{versions:020}.checkpoint.parquet")
+    (log / f"{versions:020}.json").write_text('{"commitInfo":{}}\n')
+    (log / "_last_checkpoint").write_text(json.dumps({"version": versions, "size": 1}))
+    for number, version in enumerate(range(found.version() + 1, versions)):
+        # A file can have only 65,000 names.
+        empty = table.parent / f"empty-{number // 30_000}"
+        if number % 30_000 == 0:
+            empty.touch()
+        os.link(empty, f"{log}/{version:020}.json")
+        os.link(empty, f"{table}/removed-{version:040}.parquet")
+    os.sync()
+
+
 def steady(args, producer, name, since, clicks):
     """A row is visible when the file of its commit exists. Its latency counts from the time in the column `since`."""
     send(producer, name, range(PARTITIONS), time.time())
     producer.flush()
+    table = args.work / "out" / name
+    if args.versions and name == "rows":
+        subprocess.run([args.runi, "run", "--quiet", name], cwd=args.work, check=True, stdout=subprocess.DEVNULL)
+        age(table, args.versions)
     follower = subprocess.Popen([args.runi, "run", "--quiet", "--follow", name], cwd=args.work, stdout=subprocess.DEVNULL)
     time.sleep(2)
     start, sent, memory = time.time(), 0, []
@@ -116,8 +139,8 @@ def steady(args, producer, name, since, clicks):
     follower.terminate()
     assert follower.wait() == 0
 
-    table, commits = args.work / "out" / name, []
-    for commit in (table / "_delta_log").glob("*.json"):
+    commits = []
+    for commit in takewhile(Path.exists, (table / f"_delta_log/{version:020}.json" for version in count(args.versions * (name == "rows")))):
         added = [action["add"] for action in map(json.loads, commit.read_text().splitlines()) if "add" in action]
         commits += [{"filename": str(table / add["path"]), "seen": commit.stat().st_ctime} for add in added if add["dataChange"]]
     rows = duckdb.read_parquet([commit["filename"] for commit in commits], filename=True)
@@ -145,6 +168,7 @@ def main():
     parser.add_argument("--rounds", default=3, type=int)
     parser.add_argument("--rate", default=50_000, type=int, help="events a second")
     parser.add_argument("--seconds", default=120, type=int, help="how long the steady load lasts")
+    parser.add_argument("--versions", default=0, type=int, help="how many versions the table of `rows` has before the load")
     args = parser.parse_args()
     # The mock answers each request with only one batch, so it cannot keep up with tiny ones.
     batches = {"linger.ms": 50, "compression.type": "lz4", "queue.buffering.max.messages": 0}

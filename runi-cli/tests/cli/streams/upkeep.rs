@@ -141,3 +141,44 @@ fn time_travel_changes_an_existing_table() {
         space.replace("features/stream.dsl", "append", if version == 0 { "append, time_travel=2h" } else { "append" });
     }
 }
+
+#[test]
+fn another_scenario_can_replace_its_rows_after_the_stream_has_combined_them() {
+    let (space, topic) = (space(&[ADDED]), Topic::default());
+    let pipeline = with_logs(&space);
+    let load = |filter: &str| {
+        let source = r#"@source(type=json, path="old.jsonl", contract=Event) as old"#;
+        let step = format!("@step(name=Pick)\n    @do select * from old where {filter}");
+        space.write("features/load.dsl", format!("Feature: Load\n\nScenario: Load\n  {source}\n  {step}\n  {ADDED}\n"));
+        space.runi(&["run", "load"]).exits(0);
+    };
+    space.write("old.jsonl", [event(100, "ann", 1, 1), event(101, "ann", 1, 1)].join("\n"));
+    load("id = 100");
+    (0..10).for_each(|id| step(&mut Stream::new(&pipeline, often(&space, &topic), false), &topic, id, id));
+    assert_eq!(space.text(&entry("out/added", 11)).matches(r#"{"remove":"#).count(), 11);
+    load("id = 101");
+    assert_eq!(ids(&space, "out/added"), (0..10).chain([101]).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_retention_that_cannot_be_read_deletes_nothing() {
+    let space = space(&[ADDED]);
+    super::commands::arrive(&space, "a", &[1]);
+    space.runi(&["run"]).exits(0);
+    space.replace(&entry("out/added", 0), "interval 604800 seconds", "365 days");
+    space
+        .runi(&["table", "vacuum", "out/added", "--yes"])
+        .exits(1)
+        .stderr_has(&["must be a time such as `interval 30 days`, not `365 days`"]);
+}
+
+#[test]
+fn a_sink_without_a_contract_can_add_a_column_that_is_never_null() {
+    let space = space(&["@step(name=Columns)\n  @do select id from events", ADDED]);
+    for (name, second) in [("a", 1), ("b", 2)] {
+        super::commands::arrive(&space, name, &[second]);
+        space.runi(&["run"]).exits(0);
+        space.replace("features/stream.dsl", "select id", "select id, who");
+    }
+    assert_eq!(space.table("out/added").len(), 2);
+}

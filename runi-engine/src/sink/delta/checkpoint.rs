@@ -2,12 +2,13 @@
 
 use super::data_file::file_id;
 use super::load;
-use super::vacuum::delete;
+use super::vacuum::{check_retention, delete};
 use crate::deletion_vector::id_of;
 use crate::delta::{checkpoint_name, entry_name};
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
+use buoyant_kernel::checkpoint::CheckpointWriter;
 use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
 use buoyant_kernel::{EngineData, Snapshot};
 use deltalake_core::table::config::TablePropertiesExt;
@@ -47,6 +48,7 @@ impl Checkpoints {
         if !self.is_stream {
             checkpoints::create_checkpoint(&table, None).await?;
             if table.snapshot()?.table_config().enable_expired_log_cleanup() {
+                check_retention(&table)?;
                 checkpoints::cleanup_metadata(&table, None).await?;
             }
             return Ok(());
@@ -67,22 +69,37 @@ impl Checkpoints {
 /// short-lived file this is nearly the same.
 async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
     let (log, short) = (table.log_store(), table.snapshot()?.table_config().deleted_file_retention_duration() / SHORT_LIFE);
-    let engine = log.engine(None);
     let files: HashSet<_> = table.snapshot()?.log_data().iter().map(|file| file_name(&file.path()).to_owned()).collect();
-    let writer = Snapshot::builder_for(log.root_url().clone()).at_version(version).build(&*engine)?.create_checkpoint_writer(&*engine)?;
     let (mut batches, mut actions) = (Vec::new(), 0);
-    for data in writer.checkpoint_data(&*engine)? {
-        let batch = data?.apply_selection_vector().try_into_record_batch()?;
+    let (writer, all) = state(table, version)?;
+    for batch in all {
         let is_kept: BooleanArray =
             (0..batch.num_rows()).map(|row| Some(life(&batch, row, &files).is_none_or(|life| life >= short))).collect();
         let batch = filter_record_batch(&batch, &is_kept)?;
         actions += batch.num_rows();
         batches.push(Ok(Box::new(ArrowEngineData::new(batch)) as Box<dyn EngineData>));
     }
-    engine.parquet_handler().write_parquet_file(writer.checkpoint_path()?, Box::new(batches.into_iter()))?;
+    log.engine(None).parquet_handler().write_parquet_file(writer.checkpoint_path()?, Box::new(batches.into_iter()))?;
     let hint = json!({"version": version, "size": actions}).to_string();
     log.object_store(None).put(&"_delta_log/_last_checkpoint".into(), hint.into()).await?;
     Ok(())
+}
+
+/// The actions that a checkpoint of this version has.
+fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec<RecordBatch>)> {
+    let engine = table.log_store().engine(None);
+    let snapshot = Snapshot::builder_for(table.log_store().root_url().clone()).at_version(version).build(&*engine)?;
+    let writer = snapshot.create_checkpoint_writer(&*engine)?;
+    let batches = writer.checkpoint_data(&*engine)?.map(|data| data?.apply_selection_vector().try_into_record_batch());
+    let batches = batches.collect::<Result<_, _>>()?;
+    Ok((writer, batches))
+}
+
+/// The numbers of all [marks](super::series) in a table. The library can only look one up by its name.
+pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
+    let (_, batches) = state(table, table.snapshot()?.version())?;
+    let numbers = batches.iter().filter_map(|batch| batch.column_by_name("txn")?.as_struct_opt()?.column_by_name("version"));
+    Ok(numbers.filter_map(|numbers| numbers.as_primitive_opt::<Int64Type>()).flatten().flatten().collect())
 }
 
 /// The path of a file without its partition, which a checkpoint encodes.

@@ -3,26 +3,24 @@
 use super::commit::{Change, Purpose};
 use super::data_file::NewFile;
 use super::old_files::{ListedFile, OldFile, list};
-use super::parts::{keep_last, note, parts};
+use super::parts::{join_final, note, parts};
 use super::replace::write_rows;
+use super::series::LastCommits;
 use super::{ACCESS, ExistingTable, Table};
 use crate::blocking::block_on;
 use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::sink::staging::Staging;
 use arrow::datatypes::Schema;
-use deltalake_core::DeltaResult;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use uuid::Uuid;
-
-/// A stream only replaces its last commit, so its files need not name all of theirs. A file can have millions of them.
-const NAMED_PARTS: usize = 1000;
 
 /// Groups of files that fit into one file of the size that the table wants. The files of a group are in the same partition.
 pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
@@ -66,11 +64,17 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 impl Table {
-    /// Writes the rows of a group to one file, with the columns of this table. The file names the commits of its last `named` parts.
-    pub(super) fn combine(&self, group: &[ListedFile], id: Uuid, named: usize, staging: &mut Staging) -> Result<NewFile, EngineError> {
+    /// Writes the rows of a group to one file, with the columns of this table. With `last`, the file only names the parts of these commits.
+    pub(super) fn combine(
+        &self,
+        group: &[ListedFile],
+        id: Uuid,
+        last: Option<&LastCommits>,
+        staging: &mut Staging,
+    ) -> Result<NewFile, EngineError> {
         let files = self.old_files(group.to_vec())?;
         let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
-        keep_last(&mut parts, named);
+        last.into_iter().for_each(|last| join_final(&mut parts, last));
         let rows = files.iter().map(|file| file.count(false) as u64).sum();
         let partition = files.first().map(|file| file.partition.clone()).unwrap_or_default();
         let (staged, output) = staging.create()?;
@@ -95,7 +99,8 @@ type Combined = (Vec<NewFile>, Staging);
 
 impl Compaction {
     pub(crate) fn start(table: ExistingTable) -> Result<Self, EngineError> {
-        let groups = table.with_state(newest_groups)?;
+        // A file can have millions of parts, so it only names those that a run can still replace.
+        let (groups, last) = table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
         let stop = Arc::new(AtomicBool::new(false));
         // The table itself stays free for the batches of the stream.
         let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
@@ -103,7 +108,7 @@ impl Compaction {
         let work: Vec<_> = groups.iter().map(|group| (group.clone(), Uuid::now_v7())).collect();
         let writer = table.table.clone();
         let thread = std::thread::Builder::new().name("compaction".to_owned()).spawn(move || {
-            let files = work.iter().map(|(group, id)| writer.combine(group, *id, NAMED_PARTS, &mut staging)).collect::<Result<_, _>>()?;
+            let files = work.iter().map(|(group, id)| writer.combine(group, *id, Some(&last), &mut staging)).collect::<Result<_, _>>()?;
             Ok((files, staging))
         });
         Ok(Self { table, groups, stop, thread: Some(thread.map_err(EngineError::engine(ACCESS))?) })
@@ -118,9 +123,10 @@ impl Compaction {
         let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else { return Ok(()) };
         let (mut files, _written) = thread.join().map_err(|_| EngineError::bug("cannot combine files", "the thread panicked"))??;
         let (mut staging, table) = (self.table.claim()?, &self.table.table);
-        let is_unchanged = self.table.with_state(|state| {
+        let is_unchanged = self.table.read(|found| {
+            let state = found.snapshot()?;
             let vectors: BTreeMap<_, _> = list(state).into_iter().map(|file| (file.name, file.vector)).collect();
-            *state.schema() == table.schema && self.groups.iter().flatten().all(|file| vectors.get(&file.name) == Some(&file.vector))
+            Ok(*state.schema() == table.schema && self.groups.iter().flatten().all(|file| vectors.get(&file.name) == Some(&file.vector)))
         })?;
         if !is_unchanged {
             return Ok(());
@@ -147,8 +153,7 @@ impl Drop for Compaction {
 }
 
 impl ExistingTable {
-    fn with_state<T>(&self, read: impl FnOnce(&DeltaTableState) -> T) -> Result<T, EngineError> {
-        let found: DeltaResult<T> = block_on(ACCESS, self.load())?.and_then(|found| found.snapshot().map(read));
-        found.map_err(|error| self.table.failed(error))
+    fn read<T: Send>(&self, read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send) -> Result<T, EngineError> {
+        block_on(ACCESS, async { read(&self.load().await?) })?.map_err(|error| self.table.failed(error))
     }
 }

@@ -4,7 +4,7 @@
 
 use super::data_file::file_id;
 use super::position::Positions;
-use super::vacuum::delete;
+use super::vacuum::{RETENTION, check_retention, delete};
 use super::{ACCESS, ExistingTable};
 use crate::blocking::block_on;
 use crate::deletion_vector::file_of;
@@ -29,7 +29,7 @@ const MOST_VERSIONS: u64 = 300;
 /// Sets how long a table keeps its log and its removed files.
 pub(super) fn with_time_travel(mut metadata: Metadata, time: Option<Duration>) -> DeltaResult<Metadata> {
     let Some(time) = time else { return Ok(metadata) };
-    for key in ["delta.logRetentionDuration", "delta.deletedFileRetentionDuration"] {
+    for key in RETENTION {
         metadata = metadata.add_config_key(key.to_owned(), format!("interval {} seconds", time.ms.div_ceil(1000)))?;
     }
     Ok(metadata)
@@ -63,6 +63,7 @@ async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTim
 /// The oldest versions. The one after them has a checkpoint, and was written before the time that the table keeps.
 async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     let (config, newest) = (table.snapshot()?.table_config(), table.snapshot()?.version());
+    check_retention(table)?;
     let kept = TimeDelta::from_std(config.log_retention_duration().max(config.deleted_file_retention_duration())).ok();
     let before = kept.and_then(|kept| Utc::now().checked_sub_signed(kept));
     let Some(before) = before.filter(|_| config.enable_expired_log_cleanup()) else { return Ok(None) };

@@ -131,7 +131,7 @@ impl Table {
 
     /// The columns of the table after a commit, if they change.
     fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, String> {
-        schema::changed(&self.schema, &state.schema(), self.mode.keeps_rows())
+        schema::changed(&self.schema, &state.schema(), self.mode.keeps_rows(), self.notes.contains_key(super::CONTRACT))
     }
 
     /// Reports errors of the operating system and of stores, such as a full disk, as I/O errors.

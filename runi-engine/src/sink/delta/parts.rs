@@ -6,7 +6,7 @@
 use super::Table;
 use super::data_file::{NewFile, file_id};
 use super::old_files::{ListedFile, OldFile, list};
-use super::series::Earlier;
+use super::series::{Earlier, LastCommits};
 use crate::error::EngineError;
 use crate::sink::staging::Staging;
 use arrow::buffer::BooleanBuffer;
@@ -48,12 +48,14 @@ pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part>
     remaining.collect()
 }
 
-/// Makes one part without an ID of all but the last `count` parts.
-pub(super) fn keep_last(parts: &mut Vec<Part>, count: usize) {
-    if let Some(earlier) = parts.len().checked_sub(count).filter(|earlier| *earlier > 1) {
-        let rows = parts.drain(..earlier).map(|part| part.1).sum();
-        parts.insert(0, Part(None, rows));
-    }
+/// Joins the parts that no run can replace any more, because their commit is not the last one of its sink.
+pub(super) fn join_final(parts: &mut Vec<Part>, last: &LastCommits) {
+    parts.iter_mut().for_each(|part| part.0 = part.0.filter(|id| last.have_file(*id)));
+    parts.dedup_by(|next, part| {
+        let are_final = part.0.is_none() && next.0.is_none();
+        part.1 += if are_final { next.1 } else { 0 };
+        are_final
+    });
 }
 
 /// The parts that the file itself lists. `None` if they do not cover its rows.

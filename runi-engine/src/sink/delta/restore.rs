@@ -34,8 +34,11 @@ impl Undo {
         }
         let mut earlier = table.clone();
         if let Err(error) = earlier.load_version(version).await {
-            let why = crate::delta::message(&error);
-            return Err(CommitError::Refused(format!("its log does not have version {version} any more: {why}")));
+            if crate::delta::io_error(&error).is_some() {
+                return Err(error.into());
+            }
+            let why = format!("its log does not have version {version} any more; `runi table history` lists the versions that it has");
+            return Err(CommitError::Refused(why));
         }
         let then = earlier.snapshot()?;
         let (before, now) = (files(then), files(state));

@@ -3,12 +3,12 @@
 use deltalake_core::kernel::{DataType, PrimitiveType, StructField, StructType};
 
 /// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces all rows, its columns replace those of the
-/// table. Otherwise, it can add columns that may be null, or leave them out.
+/// table. Otherwise, it can add columns that may be null, or leave them out. Without a contract, all added columns may be null.
 ///
 /// # Errors
 /// When the rows that the table keeps do not fit.
-pub(super) fn changed(ours: &StructType, table: &StructType, keeps_rows: bool) -> Result<Option<StructType>, String> {
-    let fields = if keeps_rows { combined(ours, table)? } else { ours.fields().cloned().collect() };
+pub(super) fn changed(ours: &StructType, table: &StructType, keeps_rows: bool, has_contract: bool) -> Result<Option<StructType>, String> {
+    let fields = if keeps_rows { combined(ours, table, has_contract)? } else { ours.fields().cloned().collect() };
     let is_same = fields.len() == table.fields().len() && fields.iter().all(|field| table.field(field.name()) == Some(field));
     if is_same {
         return Ok(None);
@@ -23,7 +23,7 @@ pub(super) fn changed(ours: &StructType, table: &StructType, keeps_rows: bool) -
     StructType::try_new(fields).map(Some).map_err(|error| error.to_string())
 }
 
-fn combined(ours: &StructType, table: &StructType) -> Result<Vec<StructField>, String> {
+fn combined(ours: &StructType, table: &StructType, has_contract: bool) -> Result<Vec<StructField>, String> {
     let mut differences = Vec::new();
     let mut fields = Vec::new();
     for column in table.fields() {
@@ -42,10 +42,10 @@ fn combined(ours: &StructType, table: &StructType) -> Result<Vec<StructField>, S
         }
     }
     for field in ours.fields().filter(|field| table.field(field.name()).is_none()) {
-        if !field.is_nullable() {
+        if has_contract && !field.is_nullable() {
             differences.push(format!("`{}` must not be null, but the rows in the table do not have it", field.name()));
         }
-        fields.push(field.clone());
+        fields.push(StructField { nullable: true, ..field.clone() });
     }
     if differences.is_empty() {
         return Ok(fields);

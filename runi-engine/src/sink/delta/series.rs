@@ -7,6 +7,7 @@ use crate::sink::batch::{Batch, LastBatch};
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable};
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 use uuid::Uuid;
 
 /// All names start with this.
@@ -48,6 +49,19 @@ impl Earlier {
     /// Whether the ID in the name of a data file belongs to this commit.
     pub(super) fn has_file(self, id: Uuid) -> bool {
         commit_number(id) == self.number & !1
+    }
+}
+
+/// The last commit of each sink of a table, and of each of its intervals.
+pub(super) struct LastCommits(HashSet<i64>);
+
+impl LastCommits {
+    pub(super) fn of(table: &DeltaTable) -> DeltaResult<Self> {
+        Ok(Self(super::checkpoint::marks(table)?.into_iter().map(|number| number & !1).collect()))
+    }
+
+    pub(super) fn have_file(&self, id: Uuid) -> bool {
+        self.0.contains(&commit_number(id))
     }
 }
 

@@ -293,7 +293,7 @@ impl TableVersion {
 
 /// The change that replaces each group with one file.
 fn rewritten(table: &Table, groups: Vec<Vec<ListedFile>>, staging: &mut Staging) -> Result<Change, EngineError> {
-    let files = groups.iter().map(|group| table.combine(group, Uuid::now_v7(), usize::MAX, staging)).collect::<Result<_, _>>()?;
+    let files = groups.iter().map(|group| table.combine(group, Uuid::now_v7(), None, staging)).collect::<Result<_, _>>()?;
     Ok(Change::upkeep(table, Purpose::Compact, files, groups.into_iter().flatten().map(|file| file.name).collect()))
 }
 

@@ -7,14 +7,31 @@ use chrono::{DateTime, Utc};
 use deltalake_core::kernel::Remove;
 use deltalake_core::operations::vacuum::VacuumMode;
 use deltalake_core::table::config::TablePropertiesExt;
-use deltalake_core::{DeltaResult, DeltaTable, ObjectStoreError};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
 use futures::{StreamExt, stream};
 use object_store::path::Path;
 use std::collections::HashSet;
 use std::time::Duration;
 
+/// The properties that tell how long a table keeps its log, and its removed files.
+pub(super) const RETENTION: [&str; 2] = ["delta.logRetentionDuration", "delta.deletedFileRetentionDuration"];
+
+/// Fails if the table asks to keep its versions for a time that the library cannot read. It would use its default, which may be shorter.
+pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
+    let (config, properties) = (table.snapshot()?.table_config(), table.snapshot()?.metadata().configuration());
+    for (key, time) in RETENTION.into_iter().zip([config.log_retention_duration, config.deleted_file_retention_duration]) {
+        if let Some(text) = properties.get(key).filter(|_| time.is_none()) {
+            return Err(DeltaTableError::generic(format!("`{key}` must be a time such as `interval 30 days`, not `{text}`")));
+        }
+    }
+    Ok(())
+}
+
 /// The files that no version needs which was current within the time `keep`. `None` is the time that the table itself asks for.
 pub(super) async fn outdated(table: &DeltaTable, keep: Option<Duration>) -> DeltaResult<Vec<String>> {
+    if keep.is_none() {
+        check_retention(table)?;
+    }
     let keep = keep.unwrap_or(table.snapshot()?.table_config().deleted_file_retention_duration());
     let keep = chrono::Duration::from_std(keep).unwrap_or(chrono::Duration::MAX);
     let before = Utc::now().checked_sub_signed(keep).unwrap_or_default();

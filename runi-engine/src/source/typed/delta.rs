@@ -182,7 +182,7 @@ async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<
             if version == since {
                 continue;
             }
-            return Ok(Err(format!("no longer has version {version} in its log")));
+            return Ok(Err(format!("no longer has version {version} in its log, so its sink may need a longer `time_travel=`")));
         };
         for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
             match action.map_err(|error| DeltaTableError::generic(format!("cannot read version {version}: {error}")))? {

@@ -97,7 +97,8 @@ fn different_columns_are_rejected_before_any_row_is_written() {
     fields[6] = Field::new("when", DataType::Date32, true);
     fields[5] = Field::new("must", DataType::Int32, false);
     let changed = Arc::new(Schema::new(fields));
-    let error = open(&SinkSpec { schema: changed, ..appending(root.path(), &location) }).unwrap_err().to_string();
+    let metadata = vec![("runi:contract".to_owned(), "T@2".to_owned())];
+    let error = open(&SinkSpec { schema: changed, metadata, ..appending(root.path(), &location) }).unwrap_err().to_string();
     for part in ["`id` is long in the table, but string in the sink", "`must` must not be null, but the rows in the table do not have it"] {
         assert!(error.contains(part), "{part}: {error}");
     }
