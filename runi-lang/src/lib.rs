@@ -11,6 +11,7 @@
 //! check       the proofs: names, types, sink contracts, privacy, environment
 //! select      scenario selectors
 //! privacy     a report about sensitive fields and their processing
+//! ide         what an editor asks: names, types, completions and edits, with unsaved texts
 //! ```
 //!
 //! This crate neither runs pipelines nor prints. SQL is typed through [`runi_model::sql::SqlEngine`], which the engine crate implements.
@@ -18,6 +19,7 @@
 pub mod ast;
 pub mod check;
 pub mod db;
+pub mod ide;
 pub mod lower;
 pub mod privacy;
 pub mod select;

@@ -38,6 +38,7 @@ mod keys;
 mod lineage;
 mod login;
 mod logs;
+mod lsp;
 mod pack;
 mod plan;
 mod privacy;
@@ -218,6 +219,8 @@ pub(crate) enum Command {
     /// Do an erasure or a replay in a slice
     #[command(hide = true)]
     Job(job::JobArgs),
+    /// Serve an editor as its language server
+    Lsp(lsp::LspArgs),
     /// Print a completion script for your shell
     Completions(completions::CompletionsArgs),
 }
@@ -288,6 +291,7 @@ impl Command {
             Self::Replay(args) => replay::exec(args, global, shell),
             Self::Erase(args) => erase::exec(args, global, shell),
             Self::Job(args) => job::exec(args, global, shell),
+            Self::Lsp(args) => lsp::exec(args, global),
             Self::Completions(args) => completions::exec(args, shell),
         }
     }

@@ -42,7 +42,7 @@ mod kafka;
 mod kept_rows;
 mod lineage;
 mod login;
-
+mod lsp;
 mod mutant_proofs;
 mod mutants;
 mod oracles;

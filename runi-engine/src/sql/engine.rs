@@ -65,6 +65,14 @@ impl DataFusionEngine {
         &SHARED
     }
 
+    /// The names of the functions that SQL can call, sorted, each with an example of a call if it has one.
+    #[must_use]
+    pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
+        let Functions { scalar, higher_order, aggregate, window, .. } = &self.functions;
+        let names = scalar.keys().chain(higher_order.keys()).chain(aggregate.keys()).chain(window.keys());
+        names.map(|name| (name.clone(), self.functions.usage(name))).collect()
+    }
+
     /// Compiles an expression for batches of `schema`, for one run.
     ///
     /// # Errors

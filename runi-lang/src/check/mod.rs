@@ -41,6 +41,7 @@
 //! computed          what a scenario shows about sensitive columns that another one has computed
 //! rows_between      rows that another scenario selected by sensitive values
 //! paths             the paths of a scenario, without checking it
+//! views             the columns of each source and step, for editors
 //!
 //! ctx               the current file, the workspace, the engine, and the diagnostics
 //! column, labels    columns with their origins, and why they are sensitive
@@ -96,6 +97,7 @@ mod stream_sinks;
 mod stream_updates;
 mod topics;
 mod validation;
+mod views;
 mod window;
 mod write_mode;
 
@@ -115,3 +117,4 @@ pub use paths::{Paths, paths};
 pub(crate) use release::check_ends;
 pub use sources::is_never_null;
 pub use validation::validation;
+pub(crate) use views::{ColumnFacts, columns_of_views, definition_of};

@@ -65,6 +65,13 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> Changes {
     changes
 }
 
+/// The text of one file after the safe fixes of these diagnostics. `None` if it stays the same.
+pub(crate) fn with_safe_fixes(diagnostics: &[Diagnostic], path: &str, text: &Arc<str>) -> Option<String> {
+    let mut fixes = chosen(diagnostics, true).0;
+    fixes.retain(|fix| fix.edits.iter().all(|edit| edit.path == path));
+    apply(&fixes, |_| Some(Arc::clone(text))).files.remove(path)
+}
+
 /// Whether two edits exclude each other. Two insertions at the same offset do, because their order is unknown.
 fn overlap(a: &Edit, b: &Edit) -> bool {
     a.range.start() == b.range.start() || (a.range.start() < b.range.end() && b.range.start() < a.range.end())

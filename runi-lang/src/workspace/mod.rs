@@ -8,6 +8,7 @@ mod budget;
 mod cache;
 mod digests;
 pub mod directory;
+mod edit;
 pub mod files;
 pub mod fix;
 pub mod herd;
@@ -37,6 +38,7 @@ pub use herd::Herd;
 pub use manifest::{Connection, DEFAULT_ENVIRONMENT, Environment, Manifest, Rebind, SecretSource};
 pub use memory_tree::MemoryTree;
 pub use permission::Permission;
+pub(crate) use pipelines::PipelineLookup;
 pub use processing::Processing;
 pub use report::{Promises, Report, Stats};
 pub use runnable::Runnable;
@@ -95,6 +97,7 @@ pub struct Workspace {
     cache_loaded: bool,
     /// Whether a file with the same size and time counts as unchanged.
     trusts_times: bool,
+    stores_cache: bool,
 }
 
 /// The contents of `Runi.toml`, `Runi.lock` and the herds.
@@ -153,6 +156,7 @@ impl Workspace {
             checked_engine: String::new(),
             cache_loaded: false,
             trusts_times: true,
+            stores_cache: true,
         };
         workspace.refresh_settings()?;
         Ok(workspace)
@@ -312,7 +316,7 @@ impl Workspace {
         self.checked_world = Some(world);
         let report = || self.report(self.db.counts().since(before));
         let is_cache_outdated = checked_anything || scanned.worth_storing || !same_world;
-        Ok(if is_cache_outdated { self.store_cache(report) } else { report() })
+        Ok(if is_cache_outdated && self.stores_cache { self.store_cache(report) } else { report() })
     }
 
     /// The files that must be checked.

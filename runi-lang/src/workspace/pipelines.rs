@@ -73,7 +73,7 @@ impl Workspace {
     }
 
     /// The model of a file. If no check needed it, it is read without the database, so that the counts of a check do not change.
-    pub(super) fn model(&self, path: &str) -> Option<Arc<Model>> {
+    pub(crate) fn model(&self, path: &str) -> Option<Arc<Model>> {
         SourceFiles::new(self).model(path)
     }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of problems that are shown per file.
-const SHOWN_PER_FILE: usize = 50;
+pub(super) const SHOWN_PER_FILE: usize = 50;
 
 #[derive(Debug, Clone, Default)]
 pub struct Report {
@@ -105,7 +105,7 @@ impl Workspace {
     }
 
     /// Removes unknown names that may be those of a contract or field whose name is missing, unless there is a similar name.
-    fn drop_follow_up_errors(&self, diagnostics: &mut Vec<Diagnostic>) {
+    pub(super) fn drop_follow_up_errors(&self, diagnostics: &mut Vec<Diagnostic>) {
         let paths = |code: &str| -> BTreeSet<String> {
             diagnostics.iter().filter(|diagnostic| diagnostic.code == code).map(|diagnostic| diagnostic.place.path.clone()).collect()
         };

@@ -24,7 +24,7 @@ const RACY_NS: u64 = 50_000_000;
 pub(super) struct FileState {
     pub(super) role: Role,
     /// The metadata of this content; `None` when it is not reliable.
-    stat: Option<Stat>,
+    pub(super) stat: Option<Stat>,
     pub(super) hash: [u8; 32],
     /// The reason why there is no text.
     #[serde(skip)]
@@ -256,7 +256,7 @@ impl Workspace {
     }
 
     /// Puts new texts into the database, and records whether the exports of a file changed.
-    fn take_texts(&mut self, texts: Vec<(Arc<str>, Arc<str>)>) -> Vec<Arc<str>> {
+    pub(super) fn take_texts(&mut self, texts: Vec<(Arc<str>, Arc<str>)>) -> Vec<Arc<str>> {
         let mut inputs = Vec::with_capacity(texts.len());
         for (path, text) in texts {
             let Some(file) = self.files.get_mut(&path) else { continue };

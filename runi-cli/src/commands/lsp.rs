@@ -1,0 +1,85 @@
+//! `runi lsp`: serves an editor, and runs its previews and tests as `runi show` and `runi test` do.
+
+use super::show::{self, ShowArgs};
+use crate::cli::{DataFormat, DiagnosticFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::shell::Shell;
+use crate::{STACK_SIZE, comparison, workspace};
+use clap::Args;
+use runi_engine::sql::DataFusionEngine;
+use runi_lang::ide::Settings;
+use runi_lsp::{Host, Job, Outcome, Task};
+use runi_test::runs::Repeat;
+use runi_test::suite::{Selection, Suite};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+const PREVIEW_ROWS: u32 = 20;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "An editor starts this command, and talks to it on stdin and stdout.\n\nExamples:\n  runi lsp\n  runi lsp --stdio --env dev"
+)]
+pub(crate) struct LspArgs {
+    /// Use stdin and stdout; this is the default, and many editors pass it
+    #[arg(long)]
+    pub stdio: bool,
+}
+
+pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
+    let settings = Settings { engine: workspace::engine(), environment: global.env.clone(), variables: global.variables.clone() };
+    let global = global.clone();
+    let host = Host {
+        settings,
+        functions: || DataFusionEngine::shared().function_usages(),
+        now: comparison::now,
+        run: Arc::new(move |job| run(job, &global)),
+        stack_size: STACK_SIZE,
+    };
+    match runi_lsp::serve(std::io::stdin(), std::io::stdout(), host) {
+        Ok(true) => Ok(Exit::Ok),
+        // The protocol asks for this code if the editor has not said `shutdown`.
+        Ok(false) => Ok(Exit::Problems),
+        Err(error) => Err(CommandError::environment(format!("cannot serve the editor: {error}"))),
+    }
+}
+
+fn run(job: &Job, global: &Global) -> Outcome {
+    let global = Global { directory: Some(job.root.clone()), files: Some(Arc::clone(&job.files)), ..global.clone() };
+    let shell = Shell::recording(false);
+    let result = match &job.task {
+        Task::Preview { step } => {
+            show::exec(&ShowArgs { step: step.clone(), limit: PREVIEW_ROWS, start: None, format: DataFormat::Human }, &global, &shell)
+        }
+        Task::Test { path, lines } => test(path, lines, &global, &shell),
+    };
+    if let Err(error) = &result {
+        let _ = shell.error(error);
+    }
+    let (data, talk) = shell.recorded();
+    Outcome { text: anstream::adapter::strip_str(&(data + &talk)).to_string(), ok: matches!(result, Ok(Exit::Ok)) }
+}
+
+/// Runs the tests that begin in these lines of a feature file.
+fn test(path: &str, lines: &RangeInclusive<usize>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (workspace, mut report) = workspace::check(global)?;
+    let engine = workspace::engine();
+    let selected = workspace.runnable_in(&*engine, &report, &BTreeSet::from([path]));
+    if !selected.is_ready() {
+        report.diagnostics = selected.errors;
+        workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
+        return Err(CommandError::problems("no test was run, because the workspace has errors"));
+    }
+    let suite = Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*engine, root: &workspace::root(global)? };
+    let mut tests = suite.tests_in(&Selection::default(), std::iter::once(path));
+    tests.retain(|test| lines.contains(&test.line));
+    if tests.is_empty() {
+        return Err(
+            CommandError::usage(format!("no test begins at {path}:{}", lines.start())).hint("the file has changed; choose the test again")
+        );
+    }
+    let results = suite.run_all(&tests, Repeat::Failures);
+    results.iter().for_each(|result| shell.print(&result.to_text()));
+    Ok(if results.iter().all(|runs| runs.result.is_ok()) { Exit::Ok } else { Exit::Problems })
+}

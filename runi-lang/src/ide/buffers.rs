@@ -1,0 +1,92 @@
+//! The unsaved texts of an editor over the files on disk.
+
+use crate::workspace::FileTree;
+use crate::workspace::files::{Entry, Scope, Stat, has_unsafe_characters};
+use runi_model::diagnostic::Diagnostic;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Texts by path.
+pub(super) type Texts = BTreeMap<String, Arc<str>>;
+
+#[derive(Debug)]
+pub(super) struct Buffers {
+    disk: Box<dyn FileTree>,
+    texts: Mutex<Texts>,
+    calls: AtomicUsize,
+}
+
+impl Buffers {
+    pub(super) fn new(disk: Box<dyn FileTree>, texts: Texts) -> Self {
+        Self { disk, texts: Mutex::new(texts), calls: AtomicUsize::new(0) }
+    }
+
+    pub(super) fn replace(&self, texts: Texts) {
+        *self.texts() = texts;
+    }
+
+    /// How often the disk was asked.
+    pub(super) fn calls(&self) -> usize {
+        self.calls.load(Ordering::Relaxed)
+    }
+
+    fn texts(&self) -> MutexGuard<'_, Texts> {
+        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn disk(&self) -> &dyn FileTree {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        self.disk.as_ref()
+    }
+}
+
+/// Without a time, each check compares the content, and the check cache never takes a buffer for the file.
+fn stat_of(text: &str) -> Stat {
+    Stat { size: text.len() as u64, modified_ns: 0, is_dir: false }
+}
+
+impl FileTree for Buffers {
+    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+        let mut entries = self.disk().list(scope)?;
+        let texts = self.texts().clone();
+        for (path, text) in &texts {
+            let Some(role) = scope.role(path).filter(|_| !has_unsafe_characters(path)) else { continue };
+            let entry = Entry { path: path.as_str().into(), role, stat: stat_of(text) };
+            match entries.binary_search_by(|other| other.path.cmp(&entry.path)) {
+                Ok(at) => entries[at] = entry,
+                Err(at) if self.disk().stat(path).is_none() => entries.insert(at, entry),
+                // The file is ignored or refused, and opening it does not change this.
+                Err(_) => {}
+            }
+        }
+        Ok(entries)
+    }
+
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        let text = self.texts().get(path).cloned();
+        text.map_or_else(|| self.disk().read(path), |text| Ok(text.as_bytes().to_vec()))
+    }
+
+    fn stat(&self, path: &str) -> Option<Stat> {
+        self.disk().stat(path)
+    }
+
+    fn names(&self, dir: &str) -> Vec<String> {
+        self.disk().names(dir)
+    }
+
+    fn misplaced(&self, scope: &Scope) -> Vec<String> {
+        self.disk().misplaced(scope)
+    }
+
+    fn problems(&self) -> Vec<Diagnostic> {
+        self.disk.problems()
+    }
+
+    fn disk_root(&self) -> Option<&Path> {
+        self.disk.disk_root()
+    }
+}

@@ -1,0 +1,122 @@
+//! One contract or feature file with its tree and its model, and helpers for trees.
+
+use super::Analysis;
+use crate::ast::{FeatureFile, Scenario, StepUse};
+use crate::check::{StepEntry, definition_of};
+use crate::lower::{Items, Model, read_model};
+use crate::syntax::text::unquote;
+use crate::syntax::{self, FileKind, SyntaxKind, SyntaxNode, SyntaxToken};
+use crate::workspace::PipelineLookup;
+use rowan::{NodeOrToken, TextRange, TextSize};
+use runi_model::sql::SqlEngine;
+use std::sync::Arc;
+
+pub(super) struct Document<'a> {
+    pub(super) path: &'a str,
+    pub(super) text: Arc<str>,
+    pub(super) tree: SyntaxNode,
+    pub(super) model: Arc<Model>,
+    pub(super) lookup: PipelineLookup<'a>,
+    pub(super) engine: &'a dyn SqlEngine,
+}
+
+impl Analysis {
+    /// `None` unless it is a contract or a feature that can be read.
+    pub(super) fn document<'a>(&'a self, path: &'a str) -> Option<Document<'a>> {
+        let (kind, workspace) = (FileKind::of(path)?, &self.current.workspace);
+        let text = self.text(path).filter(|text| syntax::decode(text.as_bytes()).1.is_none())?;
+        let checked = workspace.loaded_text(path).filter(|loaded| *loaded == text).and_then(|_| workspace.model(path));
+        let model = checked.unwrap_or_else(|| Arc::new(read_model(path, kind, &text)));
+        let tree = syntax::parse(&text, kind).syntax();
+        Some(Document { path, text, tree, model, lookup: workspace.lookup(), engine: self.settings.engine.as_ref() })
+    }
+}
+
+impl Document<'_> {
+    pub(super) fn feature(&self) -> Option<&FeatureFile> {
+        match &self.model.items {
+            Items::Feature(feature) => Some(feature),
+            Items::Contracts(_) => None,
+        }
+    }
+
+    pub(super) fn slice(&self, range: TextRange) -> &str {
+        self.text.get(std::ops::Range::<usize>::from(range)).unwrap_or_default()
+    }
+
+    /// The range of `name` inside of `range`, which may also have quotes or a version.
+    pub(super) fn range_of(&self, name: &str, range: TextRange) -> Option<TextRange> {
+        let (before, _) = self.slice(range).split_once(name)?;
+        Some(TextRange::at(range.start() + TextSize::of(before), TextSize::of(name)))
+    }
+
+    /// The reusable step that a step uses.
+    pub(super) fn definition_of(&self, scenario: &Scenario, step: &StepUse) -> Option<Arc<StepEntry>> {
+        definition_of(self.path, self.feature()?, (scenario, step), &self.lookup, self.engine)
+    }
+
+    /// The token with the character before `offset`.
+    pub(super) fn token_before(&self, offset: TextSize) -> Option<SyntaxToken> {
+        let is_inside = offset > TextSize::new(0) && offset <= self.tree.text_range().end();
+        is_inside.then(|| tokens(&self.tree).find(|token| token.text_range().end() >= offset))?
+    }
+}
+
+pub(super) fn tokens(node: &SyntaxNode) -> impl Iterator<Item = SyntaxToken> + use<> {
+    node.descendants_with_tokens().filter_map(NodeOrToken::into_token)
+}
+
+pub(super) fn children(node: &SyntaxNode, kind: SyntaxKind) -> impl Iterator<Item = SyntaxNode> + use<> {
+    node.children().filter(move |child| child.kind() == kind)
+}
+
+/// The text of the first child of this kind, without quotes, and its range.
+pub(super) fn child_text(node: &SyntaxNode, kind: SyntaxKind) -> Option<(String, TextRange)> {
+    children(node, kind).next().map(|child| (unquote(&child.to_string()), child.text_range()))
+}
+
+/// Without `@`.
+pub(super) fn tag_name(tag: &SyntaxNode) -> String {
+    let name = tokens(tag).find(|token| token.kind() == SyntaxKind::TagName);
+    name.map(|token| token.text().trim_start_matches('@').to_owned()).unwrap_or_default()
+}
+
+/// The arguments of a tag that have a value: their names, which may be empty, their values and the ranges of these.
+pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
+    let argument = |arg: SyntaxNode| {
+        let (value, range) = child_text(&arg, SyntaxKind::Value)?;
+        Some((child_text(&arg, SyntaxKind::Name).map(|(name, _)| name).unwrap_or_default(), value, range))
+    };
+    children(tag, SyntaxKind::ArgList).flat_map(|list| children(&list, SyntaxKind::Arg)).filter_map(argument).collect()
+}
+
+/// A token of SQL.
+pub(super) struct Word {
+    /// Without double quotes.
+    pub(super) text: String,
+    pub(super) range: TextRange,
+    kind: SyntaxKind,
+}
+
+impl Word {
+    pub(super) fn is_name(&self) -> bool {
+        matches!(self.kind, SyntaxKind::Ident | SyntaxKind::DoubleQuoted | SyntaxKind::Param)
+    }
+
+    /// Whether it is this keyword or sign.
+    pub(super) fn is(&self, word: &str) -> bool {
+        self.kind != SyntaxKind::DoubleQuoted && self.text.eq_ignore_ascii_case(word)
+    }
+}
+
+/// The tokens of SQL that begins at `start`, without comments. It is read again, because the tree has a code span as a single token.
+pub(super) fn words(sql: &str, start: TextSize) -> Vec<Word> {
+    const BEFORE: &str = "@do ";
+    let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();
+    let word = |token: SyntaxToken| {
+        let range = token.text_range().checked_sub(TextSize::of(BEFORE))? + start;
+        let text = if token.kind() == SyntaxKind::DoubleQuoted { unquote(token.text()) } else { token.text().to_owned() };
+        Some(Word { text, range, kind: token.kind() })
+    };
+    tokens(&tree).filter(|token| !token.kind().is_trivia() && token.kind() != SyntaxKind::SqlComment).filter_map(word).collect()
+}

@@ -1,0 +1,349 @@
+//! Answers the questions of an editor with plain values: paths of the workspace, and ranges of bytes. Nothing here knows the protocol.
+//!
+//! [`Analysis`] has two speeds. [`Analysis::check_buffers`] follows each key, and checks only open files. A [`WholeCheck`] looks at the disk
+//! and at all files, on another thread and in a second [`Workspace`]. When it has finished, the two workspaces change places.
+//!
+//! ```text
+//! buffers      unsaved texts over the disk
+//! document     one file with its tree
+//! scope        the tables and columns that SQL can see
+//! names        what each name in a file refers to
+//! navigation   definitions and references
+//! outline      symbols, previews and tests
+//! hover, completion, rename
+//! vocabulary   tags, their arguments and their values
+//! ```
+
+mod buffers;
+mod completion;
+mod document;
+mod hover;
+mod names;
+mod navigation;
+mod outline;
+mod rename;
+mod scope;
+mod vocabulary;
+
+pub use completion::{Completion, Completions};
+pub use hover::Hover;
+pub use outline::{Action, Item, Kind, Lens};
+
+use crate::lower::read_model;
+use crate::syntax::{self, FileKind};
+use crate::workspace::files::Role;
+use crate::workspace::{FileTree, MemoryTree, OpenError, Report, WorkingCopy, Workspace, fix, herd, manifest};
+use buffers::{Buffers, Texts};
+use runi_model::diagnostic::{At, Diagnostic, Place, TextRange, TextSize};
+use runi_model::sql::SqlEngine;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The functions of SQL by name, each with an example of a call if it has one.
+pub type Functions = BTreeMap<String, Option<String>>;
+
+/// How workspaces are checked.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub engine: Arc<dyn SqlEngine>,
+    pub environment: Option<String>,
+    pub variables: Vec<(String, String)>,
+}
+
+/// What a call of [`Analysis::check_buffers`] has done.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Work {
+    pub parsed: usize,
+    pub checked: usize,
+    /// How often it listed, read or looked for files.
+    pub disk_calls: usize,
+}
+
+/// A workspace with the texts of an editor.
+#[derive(Debug)]
+pub struct Analysis {
+    root: Option<PathBuf>,
+    settings: Settings,
+    /// It answers questions. It is empty until a whole check has succeeded.
+    current: Instance,
+    is_loaded: bool,
+    /// The next whole check uses it.
+    spare: Option<Instance>,
+    texts: Texts,
+    /// The paths whose texts changed after the last [`Self::check_buffers`].
+    edited: BTreeSet<String>,
+    problems: BTreeMap<String, Problems>,
+    /// Counts the changes of texts and of the disk.
+    revision: u64,
+    /// The revision that the last whole check saw.
+    settled: u64,
+    work: Work,
+}
+
+#[derive(Debug)]
+struct Instance {
+    workspace: Workspace,
+    files: Arc<Buffers>,
+}
+
+impl Instance {
+    fn check(&mut self, texts: Texts, settings: &Settings) -> Result<Report, OpenError> {
+        self.files.replace(texts);
+        self.workspace.check(|| Arc::clone(&settings.engine))
+    }
+}
+
+/// The problems of one file.
+#[derive(Debug, Default, PartialEq)]
+struct Problems {
+    own: Vec<Diagnostic>,
+    /// Those that only a whole check finds, such as a missing file or a cycle.
+    shared: Vec<Diagnostic>,
+}
+
+/// A check of all files, which may run on another thread.
+#[derive(Debug)]
+pub struct WholeCheck {
+    root: PathBuf,
+    settings: Settings,
+    instance: Option<Instance>,
+    texts: Texts,
+    revision: u64,
+}
+
+/// The result of a [`WholeCheck`], for [`Analysis::finish`].
+#[derive(Debug)]
+pub struct Finished {
+    result: Result<(Instance, BTreeMap<String, Problems>), OpenError>,
+    revision: u64,
+}
+
+impl WholeCheck {
+    /// `now` is in seconds since 1970.
+    #[must_use]
+    pub fn run(self, now: i64) -> Finished {
+        Finished { revision: self.revision, result: self.check(now) }
+    }
+
+    fn check(self, now: i64) -> Result<(Instance, BTreeMap<String, Problems>), OpenError> {
+        let Instance { workspace, files } = match self.instance {
+            Some(instance) => instance,
+            None => {
+                let files = Arc::new(Buffers::new(Box::new(WorkingCopy::new(self.root)), self.texts.clone()));
+                let workspace = Workspace::with_tree(Arc::<Buffers>::clone(&files), self.settings.environment.as_deref())?;
+                Instance { workspace: workspace.with_variables(self.settings.variables.clone())?.without_storing(), files }
+            }
+        };
+        let mut instance = Instance { workspace: workspace.at_time(now), files };
+        let report = instance.check(self.texts, &self.settings)?;
+        let mut by_path: BTreeMap<String, Vec<Diagnostic>> = BTreeMap::new();
+        for diagnostic in report.diagnostics {
+            let path = if diagnostic.place.path.is_empty() { manifest::FILE } else { &diagnostic.place.path };
+            by_path.entry(path.to_owned()).or_default().push(diagnostic);
+        }
+        let split = |(path, all): (String, Vec<Diagnostic>)| {
+            let text = report.sources.get(&path).cloned().unwrap_or_default();
+            let found = own_problems(&instance.workspace, &path, &text);
+            let is_own = |one: &Diagnostic| found.iter().any(|other| other.code == one.code && other.place == one.place);
+            let (own, shared) = all.into_iter().partition(is_own);
+            (path, Problems { own, shared })
+        };
+        let problems = by_path.into_iter().map(split).collect();
+        Ok((instance, problems))
+    }
+}
+
+/// The problems that follow from one file. Outside of the workspace, only its syntax is checked.
+fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic> {
+    if let (_, Some(problem)) = syntax::decode(text.as_bytes()) {
+        return vec![problem.into_diagnostic(path)];
+    }
+    let found = match (Role::of(path), FileKind::of(path)) {
+        (_, Some(_)) if workspace.has_file(path) => return workspace.problems_of(path),
+        (_, Some(kind)) => read_model(path, kind, text).diagnostics,
+        (Some(_), None) => herd::read(path, text).diagnostics,
+        (None, None) if path == manifest::FILE => manifest::read(path, text).diagnostics,
+        (None, None) => Vec::new(),
+    };
+    found.iter().filter_map(|diagnostic| workspace.manifest().apply_lint(diagnostic)).collect()
+}
+
+impl Analysis {
+    /// `root` is the directory with `Runi.toml`, or `None` for a file that has no workspace. Nothing is read before the first whole check.
+    ///
+    /// # Errors
+    /// When a workspace without files cannot be opened.
+    pub fn new(root: Option<PathBuf>, settings: Settings) -> Result<Self, OpenError> {
+        let files = Arc::new(Buffers::new(Box::new(MemoryTree::new([(manifest::FILE, "")])), Texts::new()));
+        let workspace = Workspace::with_tree(Arc::<Buffers>::clone(&files), None)?;
+        Ok(Self {
+            revision: 1,
+            root,
+            settings,
+            current: Instance { workspace, files },
+            is_loaded: false,
+            spare: None,
+            texts: Texts::new(),
+            edited: BTreeSet::new(),
+            problems: BTreeMap::new(),
+            settled: 0,
+            work: Work::default(),
+        })
+    }
+
+    /// Uses this text instead of the file on disk.
+    pub fn set_text(&mut self, path: &str, text: Arc<str>) {
+        let before = self.text(path).unwrap_or_default();
+        if let Some(problems) = self.problems.get_mut(path) {
+            let (replaced, inserted) = difference(&before, &text);
+            problems.shared.retain_mut(|diagnostic| {
+                diagnostic.labels.retain_mut(|label| label.place.path != path || shift(&mut label.place, replaced, inserted));
+                shift(&mut diagnostic.place, replaced, inserted)
+            });
+        }
+        self.texts.insert(path.to_owned(), text);
+        self.edited.insert(path.to_owned());
+        self.revision += 1;
+    }
+
+    /// Uses the file on disk again, from the next whole check on.
+    pub fn close(&mut self, path: &str) {
+        self.texts.remove(path);
+        self.edited.remove(path);
+        self.revision += 1;
+    }
+
+    /// Notes that something on disk has changed.
+    pub fn disk_changed(&mut self) {
+        self.revision += 1;
+    }
+
+    /// Whether a whole check has seen all changes.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.root.is_none() || self.settled == self.revision
+    }
+
+    /// Checks the edited texts, and the other open files that depend on them. Returns the paths whose problems may have changed.
+    pub fn check_buffers(&mut self) -> BTreeSet<String> {
+        if self.edited.is_empty() {
+            return BTreeSet::new();
+        }
+        let mut paths = std::mem::take(&mut self.edited);
+        let Instance { workspace, files } = &mut self.current;
+        let (counts, disk_calls) = (workspace.counts(), files.calls());
+        let readable = self.texts.iter().filter(|(_, text)| syntax::decode(text.as_bytes()).1.is_none());
+        let texts = readable.map(|(path, text)| (path.as_str(), text)).collect();
+        // Only reading a file can fail, and the next whole check reports this.
+        paths.extend(workspace.edit(&texts, &self.settings.engine).unwrap_or_default().iter().map(ToString::to_string));
+        for (path, text) in paths.iter().filter_map(|path| self.texts.get_key_value(path)) {
+            self.problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
+        }
+        let counts = workspace.counts().since(counts);
+        self.work = Work { parsed: counts.parsed, checked: counts.checked, disk_calls: files.calls() - disk_calls };
+        paths
+    }
+
+    /// What the check of the last edit has done.
+    #[must_use]
+    pub fn last_work(&self) -> Work {
+        self.work
+    }
+
+    /// `None` without a workspace.
+    pub fn whole_check(&mut self) -> Option<WholeCheck> {
+        let root = self.root.clone()?;
+        Some(WholeCheck {
+            root,
+            settings: self.settings.clone(),
+            instance: self.spare.take(),
+            texts: self.texts.clone(),
+            revision: self.revision,
+        })
+    }
+
+    /// Takes the result of a whole check. Returns the paths whose problems may have changed.
+    ///
+    /// # Errors
+    /// When the workspace could not be opened. The earlier results stay.
+    pub fn finish(&mut self, finished: Finished) -> Result<BTreeSet<String>, OpenError> {
+        self.settled = finished.revision;
+        let (instance, mut problems) = finished.result?;
+        let earlier = std::mem::replace(&mut self.current, instance);
+        self.spare = std::mem::replace(&mut self.is_loaded, true).then_some(earlier);
+        if !self.is_settled() {
+            // Its ranges are those of older texts, but it knows the disk.
+            self.edited.extend(self.texts.keys().cloned());
+            return Ok(self.check_buffers());
+        }
+        let workspace = &self.current.workspace;
+        for (path, text) in self.texts.iter().filter(|(path, _)| Role::of(path).is_some() && !workspace.has_file(path)) {
+            problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
+        }
+        let before = std::mem::replace(&mut self.problems, problems);
+        let changed = before.keys().chain(self.problems.keys()).filter(|path| before.get(*path) != self.problems.get(*path));
+        Ok(changed.chain(self.texts.keys()).cloned().collect())
+    }
+
+    /// The text in the editor, or else that of the file.
+    #[must_use]
+    pub fn text(&self, path: &str) -> Option<Arc<str>> {
+        self.texts.get(path).cloned().or_else(|| self.current.workspace.text(path))
+    }
+
+    /// The problems of a file, by offset.
+    #[must_use]
+    pub fn diagnostics(&self, path: &str) -> Vec<Diagnostic> {
+        let Some(Problems { own, shared }) = self.problems.get(path) else { return Vec::new() };
+        // The ranges of these fixes may be in any file, so they only hold until the next change.
+        let shared =
+            shared.iter().map(|one| Diagnostic { fixes: if self.is_settled() { one.fixes.clone() } else { Vec::new() }, ..one.clone() });
+        let mut all: Vec<Diagnostic> = own.iter().cloned().chain(shared).collect();
+        all.sort_by_cached_key(|one| (one.place.text_range().map(|range| (range.start(), range.end())), one.code.clone()));
+        all.dedup();
+        all
+    }
+
+    /// The text of a file after all its safe fixes. `None` if it stays the same.
+    #[must_use]
+    pub fn fixed(&self, path: &str) -> Option<String> {
+        fix::with_safe_fixes(&self.diagnostics(path), path, &self.text(path)?)
+    }
+
+    /// The text as `runi fmt` writes it.
+    #[must_use]
+    pub fn formatted(&self, path: &str) -> Option<String> {
+        let text = self.text(path).filter(|text| text.len() <= syntax::MAX_BYTES)?;
+        Some(syntax::fmt::format(&text, FileKind::of(path)?))
+    }
+
+    /// The files with the present texts of the editor, for a command. `None` without a workspace.
+    #[must_use]
+    pub fn snapshot(&self) -> Option<Arc<dyn FileTree>> {
+        Some(Arc::new(Buffers::new(Box::new(WorkingCopy::new(self.root.clone()?)), self.texts.clone())))
+    }
+}
+
+/// The smallest replacement that makes `after` of `before`: the range in `before`, and the new text.
+#[must_use]
+pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
+    let same = |(a, b): (char, char)| (a == b).then(|| a.len_utf8());
+    let start: usize = before.chars().zip(after.chars()).map_while(same).sum();
+    let (old, new) = (&before[start..], &after[start..]);
+    let end: usize = old.chars().rev().zip(new.chars().rev()).map_while(same).sum();
+    (TextRange::at(TextSize::of(&before[..start]), TextSize::of(&old[..old.len() - end])), &new[..new.len() - end])
+}
+
+/// Moves a place with the text around it. Returns false if its own text was changed.
+fn shift(place: &mut Place, replaced: TextRange, inserted: &str) -> bool {
+    match &mut place.at {
+        At::Range(range) if range.end() <= replaced.start() => true,
+        At::Range(range) if range.start() >= replaced.end() => {
+            *range = *range - replaced.len() + TextSize::of(inserted);
+            true
+        }
+        At::Range(_) => false,
+        At::Item(_) | At::File => true,
+    }
+}

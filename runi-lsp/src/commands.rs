@@ -1,0 +1,145 @@
+//! Previews and tests: their code lenses, their threads, and how their results reach the user.
+
+use crate::project::Project;
+use crate::server::{BUG, Event, Failure, Server, parse};
+use crate::{Job, Outcome, Task};
+use lsp_server::{ErrorCode, RequestId};
+use lsp_types::{CodeLens, CodeLensParams, Command, ExecuteCommandParams, MessageType, Url};
+use runi_lang::ide::{Action, Lens};
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use tempfile::TempDir;
+
+pub(crate) const PREVIEW: &str = "runi.preview";
+pub(crate) const TEST: &str = "runi.test";
+
+/// Each run may use all cores and much memory.
+const MAX_RUNNING: usize = 4;
+
+#[derive(Default)]
+pub(crate) struct Running {
+    /// The title of each result that the editor waits for.
+    titles: BTreeMap<RequestId, String>,
+    /// The number of threads, also of those whose requests were cancelled.
+    threads: usize,
+    /// The directory for results that the editor shows as files, and their number.
+    results: Option<(TempDir, usize)>,
+}
+
+#[derive(Deserialize)]
+struct PreviewArgument {
+    uri: Url,
+    step: String,
+}
+
+#[derive(Deserialize)]
+struct TestArgument {
+    uri: Url,
+    /// The first and the last one, from 0.
+    lines: (u32, u32),
+}
+
+pub(crate) fn lenses(project: &Project, path: &str, uri: &Url) -> Vec<CodeLens> {
+    let lines = project.lines(path);
+    let convert = |Lens { range, action }| {
+        let (title, command, argument) = match action {
+            Action::Preview(step) => ("Preview rows".to_owned(), PREVIEW, json!({ "uri": uri, "step": step })),
+            Action::Tests(count, range) => {
+                let title = if count == 1 { "Run test".to_owned() } else { format!("Run {count} tests") };
+                let range = lines.range(range);
+                (title, TEST, json!({ "uri": uri, "lines": [range.start.line, range.end.line] }))
+            }
+        };
+        let start = lines.position(range.start());
+        let command = Command::new(title, command.to_owned(), Some(vec![argument]));
+        CodeLens { range: lsp_types::Range::new(start, start), command: Some(command), data: None }
+    };
+    project.analysis.lenses(path).into_iter().map(convert).collect()
+}
+
+impl Server {
+    pub(crate) fn code_lenses(&self, params: &CodeLensParams) -> Option<Vec<CodeLens>> {
+        let (project, path) = self.file(&params.text_document.uri)?;
+        Some(lenses(project, &path, &params.text_document.uri))
+    }
+
+    /// The answer comes from [`Self::finish_command`].
+    pub(crate) fn start_command(&mut self, id: &RequestId, params: ExecuteCommandParams) -> Result<(), Failure> {
+        let argument = params.arguments.into_iter().next().unwrap_or_default();
+        let file = |uri: &Url| {
+            let found = self.file(uri).and_then(|(project, path)| Some((project.root.clone()?, project.analysis.snapshot()?, path)));
+            found.ok_or_else(|| format!("{uri} is not part of a workspace; `runi init` creates one"))
+        };
+        let (title, job) = match params.command.as_str() {
+            PREVIEW => {
+                let PreviewArgument { uri, step } = parse(argument)?;
+                let (root, files, _) = file(&uri)?;
+                (format!("Rows of {step}"), Job { root, files, task: Task::Preview { step } })
+            }
+            TEST => {
+                let TestArgument { uri, lines: (first, last) } = parse(argument)?;
+                let (root, files, path) = file(&uri)?;
+                let lines = (first as usize).saturating_add(1)..=(last as usize).saturating_add(1);
+                (format!("Tests at {path}:{}", lines.start()), Job { root, files, task: Task::Test { path, lines } })
+            }
+            other => {
+                return Err(Failure(ErrorCode::InvalidParams, format!("the command `{other}` is unknown; use `{PREVIEW}` or `{TEST}`")));
+            }
+        };
+        if self.running.threads >= MAX_RUNNING {
+            return Err(format!("{MAX_RUNNING} previews or tests are still running; wait for them, or restart the language server").into());
+        }
+        let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
+        let work = move || {
+            let outcome = catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| Outcome { text: BUG.to_owned(), ok: false });
+            drop(events.send(Event::Ran(own_id, outcome)));
+        };
+        let thread = std::thread::Builder::new().stack_size(self.host.stack_size).spawn(work);
+        thread.map_err(|error| format!("the system refused a thread: {error}"))?;
+        self.running.threads += 1;
+        self.running.titles.insert(id.clone(), title);
+        Ok(())
+    }
+
+    /// All other requests are answered before the next message is read, so only a command can be cancelled.
+    pub(crate) fn cancel(&mut self, id: RequestId) {
+        if self.running.titles.remove(&id).is_some() {
+            self.respond(id, Err(Failure(ErrorCode::RequestCanceled, "the request was cancelled".to_owned())));
+        }
+    }
+
+    pub(crate) fn finish_command(&mut self, id: RequestId, Outcome { text, ok }: Outcome) {
+        self.running.threads -= 1;
+        let Some(title) = self.running.titles.remove(&id) else { return };
+        if !self.client_has("/initializationOptions/showsResults") {
+            let whole = format!("{title}\n\n{text}");
+            // A message is too small for a table in most editors.
+            let is_file = text.trim_end().contains('\n') && self.client_has("/capabilities/window/showDocument/support");
+            match is_file.then(|| self.running.store(&whole)).flatten() {
+                Some(uri) => self.ask("window/showDocument", json!({ "uri": uri, "takeFocus": true })),
+                None => self.show(if ok { MessageType::INFO } else { MessageType::ERROR }, whole),
+            }
+        }
+        self.respond(id, Ok(json!({ "title": title, "text": text, "ok": ok })));
+    }
+}
+
+impl Running {
+    /// Writes a result to a file that only the user can read, and that is removed when the server ends.
+    fn store(&mut self, text: &str) -> Option<Url> {
+        if self.results.is_none() {
+            let mut builder = tempfile::Builder::new();
+            #[cfg(unix)]
+            builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+            self.results = Some((builder.prefix("runi-").tempdir().ok()?, 0));
+        }
+        let (directory, count) = self.results.as_mut()?;
+        *count += 1;
+        let path = directory.path().join(format!("result-{count}.txt"));
+        std::fs::write(&path, text).ok()?;
+        Url::from_file_path(path).ok()
+    }
+}

@@ -1,0 +1,68 @@
+//! The language server: translates between the Language Server Protocol and [`runi_lang::ide`].
+//!
+//! One thread answers all messages, in their order. Whole checks, previews and tests run on others, and send their results to it. This
+//! crate runs no pipeline itself: the [`Host`] does, and only when the user asks for it.
+//!
+//! ```text
+//! transport   reads messages, also after garbage
+//! server      the loop, and the life of a session
+//! documents   opened, changed and closed files
+//! project     one workspace, and the diagnostics that the editor has of it
+//! requests    hover, completion, definitions, references and symbols
+//! edits       code actions, rename and formatting
+//! commands    code lenses, previews and tests
+//! lines       offsets as lines and UTF-16 columns
+//! ```
+
+mod commands;
+mod documents;
+mod edits;
+mod lines;
+mod project;
+mod requests;
+mod server;
+mod transport;
+
+pub use server::serve;
+
+use runi_lang::ide::{Functions, Settings};
+use runi_lang::workspace::FileTree;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What the server needs from the program around it.
+#[derive(Clone)]
+pub struct Host {
+    pub settings: Settings,
+    pub functions: fn() -> Functions,
+    /// The time in seconds since 1970.
+    pub now: fn() -> i64,
+    /// Runs a preview or tests, on a thread of its own.
+    pub run: Arc<dyn Fn(&Job) -> Outcome + Send + Sync>,
+    /// The size of the stack of each thread that checks or runs SQL, in bytes.
+    pub stack_size: usize,
+}
+
+#[derive(Debug)]
+pub struct Job {
+    pub root: PathBuf,
+    /// The workspace with its unsaved texts.
+    pub files: Arc<dyn FileTree>,
+    pub task: Task,
+}
+
+#[derive(Debug)]
+pub enum Task {
+    /// Shows the rows of `SCENARIO.STEP`.
+    Preview { step: String },
+    /// Runs the tests that begin in these lines of a feature file. The first line is 1.
+    Test { path: String, lines: RangeInclusive<usize> },
+}
+
+#[derive(Debug)]
+pub struct Outcome {
+    /// Plain text for the user.
+    pub text: String,
+    pub ok: bool,
+}

@@ -1,0 +1,101 @@
+//! One workspace, or one file without a workspace, and the diagnostics that the editor has of it.
+
+use crate::lines::Lines;
+use lsp_types::{
+    CodeDescription, DiagnosticRelatedInformation, DiagnosticSeverity, Location, NumberOrString, PublishDiagnosticsParams, Url,
+};
+use runi_lang::ide::Analysis;
+use runi_model::diagnostic::{Diagnostic, Severity, TextRange};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+pub(crate) struct Project {
+    /// `None` for a file without a workspace.
+    pub(crate) root: Option<PathBuf>,
+    pub(crate) analysis: Analysis,
+    /// The open files by path: the address as the editor writes it, and the version.
+    pub(crate) open: BTreeMap<String, (Url, i32)>,
+    /// When the next whole check may begin.
+    pub(crate) due: Option<Instant>,
+    pub(crate) is_checking: bool,
+    /// Why the last whole check failed. The user is told only once.
+    pub(crate) failure: Option<String>,
+    published: BTreeMap<String, PublishDiagnosticsParams>,
+}
+
+impl Project {
+    pub(crate) fn new(root: Option<PathBuf>, analysis: Analysis) -> Self {
+        Self { root, analysis, open: BTreeMap::new(), due: None, is_checking: false, failure: None, published: BTreeMap::new() }
+    }
+
+    /// Plans a whole check. A later change puts it off.
+    pub(crate) fn check_after(&mut self, pause: Duration) {
+        self.due = self.root.is_some().then(|| Instant::now() + pause);
+    }
+
+    pub(crate) fn uri(&self, path: &str) -> Option<Url> {
+        self.open.get(path).map(|(uri, _)| uri.clone()).or_else(|| Url::from_file_path(self.root.as_ref()?.join(path)).ok())
+    }
+
+    pub(crate) fn lines(&self, path: &str) -> Lines {
+        let text = self.analysis.text(path).unwrap_or_default();
+        if self.open.contains_key(path) { Lines::new(text) } else { Lines::of_disk(text) }
+    }
+
+    /// Each file is read once if its places follow each other.
+    pub(crate) fn locations(&self, places: &[(String, TextRange)]) -> Vec<Location> {
+        let mut locations = Vec::new();
+        for of_file in places.chunk_by(|a, b| a.0 == b.0) {
+            let Some((uri, lines)) = of_file.first().and_then(|(path, _)| Some((self.uri(path)?, self.lines(path)))) else { continue };
+            locations.extend(of_file.iter().map(|(_, range)| Location::new(uri.clone(), lines.range(*range))));
+        }
+        locations
+    }
+
+    /// The diagnostics of those files whose problems or versions the editor does not have yet.
+    pub(crate) fn news(&mut self, paths: impl IntoIterator<Item = String>) -> Vec<PublishDiagnosticsParams> {
+        let mut news = Vec::new();
+        for path in paths {
+            let Some(uri) = self.uri(&path) else { continue };
+            let lines = self.lines(&path);
+            let diagnostics = self.analysis.diagnostics(&path).iter().map(|found| self.diagnostic(found, &lines)).collect();
+            let params = PublishDiagnosticsParams::new(uri, diagnostics, self.open.get(&path).map(|(_, version)| *version));
+            if self.published.get(&path) != Some(&params) {
+                self.published.insert(path, params.clone());
+                news.push(params);
+            }
+        }
+        news
+    }
+
+    /// `lines` are those of its file.
+    pub(crate) fn diagnostic(&self, found: &Diagnostic, lines: &Lines) -> lsp_types::Diagnostic {
+        let mut message = found.message.clone();
+        let label = Some(found.label.clone()).filter(|label| !label.is_empty());
+        let notes = found.notes.iter().map(|note| format!("note: {note}"));
+        for line in label.into_iter().chain(notes).chain(found.help.iter().map(|help| format!("help: {help}"))) {
+            message.push('\n');
+            message.push_str(&line);
+        }
+        let related = found.labels.iter().filter_map(|label| {
+            let location = self.locations(&[(label.place.path.clone(), label.place.text_range().unwrap_or_default())]).pop()?;
+            Some(DiagnosticRelatedInformation { location, message: label.message.clone() })
+        });
+        let page = format!("{}/blob/main/docs/errors/{}.md", env!("CARGO_PKG_REPOSITORY"), found.code);
+        lsp_types::Diagnostic {
+            range: lines.range(found.place.text_range().unwrap_or_default()),
+            severity: Some(match found.severity {
+                Severity::Error => DiagnosticSeverity::ERROR,
+                Severity::Warning => DiagnosticSeverity::WARNING,
+                Severity::Note => DiagnosticSeverity::INFORMATION,
+            }),
+            code: Some(NumberOrString::String(found.code.clone())),
+            code_description: Url::parse(&page).ok().map(|href| CodeDescription { href }),
+            source: Some("runi".to_owned()),
+            message,
+            related_information: Some(related.collect::<Vec<_>>()).filter(|related| !related.is_empty()),
+            ..lsp_types::Diagnostic::default()
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! The loop of the server, and the beginning and the end of a session.
+
+use crate::commands::{self, Running};
+use crate::project::Project;
+use crate::{Host, Outcome, edits, transport};
+use lsp_server::{ErrorCode, Message, Notification, Request, RequestId, Response};
+use lsp_types::{MessageType, ShowMessageParams, Url};
+use runi_lang::ide::Finished;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+pub(crate) const BUG: &str = "this is a bug in Runi, and the log of the language server says where; please report it";
+
+pub(crate) enum Event {
+    Message(Message),
+    /// The answer to an invalid message.
+    Refusal(Value),
+    EndOfInput,
+    /// The result of a project's whole check. `None` after a panic.
+    Checked(Url, Option<Box<Finished>>),
+    Ran(RequestId, Outcome),
+}
+
+/// Why a request has no result.
+pub(crate) struct Failure(pub(crate) ErrorCode, pub(crate) String);
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Self(ErrorCode::RequestFailed, reason)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Serving,
+    ShutDown,
+}
+
+pub(crate) struct Server {
+    pub(crate) host: Host,
+    pub(crate) events: Sender<Event>,
+    /// The threads of whole checks. With those of the process, a key would wait for them.
+    pub(crate) pool: rayon::ThreadPool,
+    /// By the address of their directories, or of their only files.
+    pub(crate) projects: BTreeMap<Url, Project>,
+    /// The project and the path of each open file.
+    pub(crate) documents: BTreeMap<Url, (Url, String)>,
+    pub(crate) running: Running,
+    /// The parameters of `initialize`.
+    client: Value,
+    phase: Phase,
+    outbox: Vec<Message>,
+    asked: i32,
+}
+
+/// Serves an editor until it says `exit` or closes the input. Returns whether it has said `shutdown` before.
+///
+/// # Errors
+/// When a thread cannot be started, or the output cannot be written.
+pub fn serve(input: impl Read + Send + 'static, mut output: impl Write, host: Host) -> io::Result<bool> {
+    let (events, receiver) = mpsc::channel();
+    let sender = events.clone();
+    std::thread::Builder::new().spawn(move || {
+        let mut input = BufReader::new(input);
+        let read = std::iter::from_fn(|| transport::read(&mut input)).map(|read| read.map_or_else(Event::Refusal, Event::Message));
+        read.chain([Event::EndOfInput]).all(|event| sender.send(event).is_ok())
+    })?;
+    let pool = rayon::ThreadPoolBuilder::new().stack_size(host.stack_size).build().map_err(io::Error::other)?;
+    let mut server = Server {
+        host,
+        events,
+        pool,
+        projects: BTreeMap::new(),
+        documents: BTreeMap::new(),
+        running: Running::default(),
+        client: Value::Null,
+        phase: Phase::Starting,
+        outbox: Vec::new(),
+        asked: 0,
+    };
+    loop {
+        let event = match receiver.try_recv() {
+            Ok(event) => Some(event),
+            // Keys that have arrived together are checked together.
+            Err(_) => {
+                server.guarded(Server::check_buffers);
+                server.write(&mut output)?;
+                server.wait(&receiver)
+            }
+        };
+        match event {
+            Some(Event::EndOfInput) => break,
+            Some(Event::Message(Message::Notification(notification))) if notification.method == "exit" => break,
+            Some(Event::Message(Message::Notification(notification))) => server.notification(notification),
+            Some(Event::Message(Message::Request(request))) => server.request(request),
+            Some(Event::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
+            Some(Event::Checked(project, finished)) => {
+                drop(server.guarded(|server| server.finish_check(&project, finished.map(|one| *one))))
+            }
+            Some(Event::Ran(id, outcome)) => server.finish_command(id, outcome),
+            Some(Event::Message(Message::Response(_))) | None => {}
+        }
+        server.write(&mut output)?;
+    }
+    Ok(server.phase == Phase::ShutDown)
+}
+
+pub(crate) fn parse<P: DeserializeOwned>(params: Value) -> Result<P, Failure> {
+    serde_json::from_value(params).map_err(|error| Failure(ErrorCode::InvalidParams, format!("the parameters are invalid: {error}")))
+}
+
+impl Server {
+    /// Starts the whole checks that are due, and waits for an event or for the next such check.
+    fn wait(&mut self, receiver: &Receiver<Event>) -> Option<Event> {
+        let Some(due) = self.start_checks() else { return receiver.recv().ok() };
+        match receiver.recv_timeout(due.saturating_duration_since(Instant::now())) {
+            Ok(event) => Some(event),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => Some(Event::EndOfInput),
+        }
+    }
+
+    fn write(&mut self, output: &mut impl Write) -> io::Result<()> {
+        self.outbox.drain(..).try_for_each(|message| message.write(output))
+    }
+
+    /// `None` after a panic.
+    pub(crate) fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let result = catch_unwind(AssertUnwindSafe(|| work(self))).ok();
+        if result.is_none() {
+            self.notify("window/logMessage", json!({ "type": MessageType::ERROR, "message": BUG }));
+        }
+        result
+    }
+
+    pub(crate) fn notify(&mut self, method: &str, params: impl Serialize) {
+        self.outbox.push(Notification { method: method.to_owned(), params: json!(params) }.into());
+    }
+
+    pub(crate) fn show(&mut self, typ: MessageType, message: String) {
+        self.notify("window/showMessage", ShowMessageParams { typ, message });
+    }
+
+    /// Sends a request whose answer does not matter.
+    pub(crate) fn ask(&mut self, method: &str, params: Value) {
+        self.asked = self.asked.wrapping_add(1);
+        self.outbox.push(Request { id: self.asked.into(), method: method.to_owned(), params }.into());
+    }
+
+    pub(crate) fn respond(&mut self, id: RequestId, result: Result<Value, Failure>) {
+        self.outbox.push(Message::Response(match result {
+            Ok(value) => Response { id, response_result: Ok(value) },
+            Err(Failure(code, message)) => Response::new_err(id, code as i32, message),
+        }));
+    }
+
+    /// Whether the parameters of `initialize` have `true` at this JSON pointer.
+    pub(crate) fn client_has(&self, pointer: &str) -> bool {
+        self.client.pointer(pointer) == Some(&Value::Bool(true))
+    }
+
+    /// Whether the parameters of `initialize` have nothing at this JSON pointer.
+    pub(crate) fn client_lacks(&self, pointer: &str) -> bool {
+        self.client.pointer(pointer).is_none_or(Value::is_null)
+    }
+
+    fn request(&mut self, Request { id, method, params }: Request) {
+        self.guarded(Self::check_buffers);
+        let result = self.guarded(|server| match (server.phase, method.as_str()) {
+            (Phase::Starting, "initialize") => {
+                (server.client, server.phase) = (params, Phase::Serving);
+                Ok(Some(capabilities()))
+            }
+            (Phase::Starting, _) => Err(Failure(ErrorCode::ServerNotInitialized, "send `initialize` first".to_owned())),
+            (Phase::Serving, "initialize") => Err(Failure(ErrorCode::InvalidRequest, "the server is initialized already".to_owned())),
+            (Phase::ShutDown, _) => Err(Failure(ErrorCode::InvalidRequest, "the server is shut down; send `exit`".to_owned())),
+            (Phase::Serving, "shutdown") => {
+                server.phase = Phase::ShutDown;
+                Ok(Some(Value::Null))
+            }
+            (Phase::Serving, "workspace/executeCommand") => server.start_command(&id, parse(params)?).map(|()| None),
+            (Phase::Serving, method) => server.answer(method, params).map(Some),
+        });
+        let result = result.unwrap_or_else(|| {
+            // The panic may have left half of a change, which a whole check replaces.
+            self.disk_changed(Duration::ZERO);
+            Err(Failure(ErrorCode::InternalError, BUG.to_owned()))
+        });
+        if let Some(result) = result.transpose() {
+            self.respond(id, result);
+        }
+    }
+
+    fn answer(&mut self, method: &str, params: Value) -> Result<Value, Failure> {
+        Ok(match method {
+            "textDocument/hover" => json!(self.hover(&parse(params)?)),
+            "textDocument/completion" => json!(self.completion(&parse(params)?)),
+            "textDocument/definition" => json!(self.definition(&parse(params)?)),
+            "textDocument/references" => json!(self.references(&parse(params)?)),
+            "textDocument/documentSymbol" => json!(self.document_symbols(&parse(params)?)),
+            "workspace/symbol" => json!(self.workspace_symbols(&parse(params)?)),
+            "textDocument/prepareRename" => json!(self.prepare_rename(&parse(params)?)?),
+            "textDocument/rename" => json!(self.rename(&parse(params)?)?),
+            "textDocument/codeAction" => json!(self.code_actions(&parse(params)?)),
+            "textDocument/formatting" => json!(self.formatting(&parse(params)?)),
+            "textDocument/codeLens" => json!(self.code_lenses(&parse(params)?)),
+            "runi/status" => self.status(),
+            _ => return Err(Failure(ErrorCode::MethodNotFound, format!("the method `{method}` is unknown"))),
+        })
+    }
+
+    fn status(&self) -> Value {
+        let of_project = |(uri, project): (&Url, &Project)| {
+            let work = project.analysis.last_work();
+            let last_edit = json!({ "parsed": work.parsed, "checked": work.checked, "diskCalls": work.disk_calls });
+            json!({ "uri": uri, "busy": project.is_checking || project.due.is_some(), "lastEdit": last_edit })
+        };
+        self.projects.iter().map(of_project).collect()
+    }
+
+    fn notification(&mut self, Notification { method, params }: Notification) {
+        if self.phase != Phase::Serving {
+            return;
+        }
+        let result = self.guarded(|server| {
+            match method.as_str() {
+                "initialized" => server.initialized(),
+                "textDocument/didOpen" => server.did_open(parse(params)?),
+                "textDocument/didChange" => server.did_change(parse(params)?),
+                "textDocument/didClose" => server.did_close(&parse::<lsp_types::DidCloseTextDocumentParams>(params)?.text_document.uri),
+                "textDocument/didSave" | "workspace/didChangeWatchedFiles" => server.did_change_files(),
+                "$/cancelRequest" => server.cancel(parse(params.get("id").cloned().unwrap_or_default())?),
+                _ => {}
+            }
+            Ok(())
+        });
+        if let Some(Err(Failure(_, reason))) = result {
+            self.notify(
+                "window/logMessage",
+                json!({ "type": MessageType::WARNING, "message": format!("`{method}` was ignored: {reason}") }),
+            );
+        }
+    }
+
+    fn initialized(&mut self) {
+        if self.client_has("/capabilities/workspace/didChangeWatchedFiles/dynamicRegistration") {
+            let watchers = ["**/*.{dsl,contract,herd}", "**/Runi.{toml,lock}"].map(|pattern| json!({ "globPattern": pattern }));
+            let registration =
+                json!({ "id": "files", "method": "workspace/didChangeWatchedFiles", "registerOptions": { "watchers": watchers } });
+            self.ask("client/registerCapability", json!({ "registrations": [registration] }));
+        }
+        let folders = self.client.get("workspaceFolders").and_then(Value::as_array).into_iter().flatten();
+        let folders = folders.filter_map(|folder| folder.get("uri")).chain(self.client.get("rootUri"));
+        let directories: Vec<_> = folders.filter_map(|uri| Url::parse(uri.as_str()?).ok()?.to_file_path().ok()).collect();
+        directories.iter().for_each(|directory| self.open_folder(directory));
+    }
+}
+
+fn capabilities() -> Value {
+    json!({
+        "serverInfo": { "name": "runi", "version": env!("CARGO_PKG_VERSION") },
+        "capabilities": {
+            "positionEncoding": "utf-16",
+            "textDocumentSync": { "openClose": true, "change": lsp_types::TextDocumentSyncKind::INCREMENTAL, "save": true },
+            "hoverProvider": true,
+            "completionProvider": { "triggerCharacters": ["@", "(", "=", ".", "$"] },
+            "definitionProvider": true,
+            "referencesProvider": true,
+            "documentSymbolProvider": true,
+            "workspaceSymbolProvider": true,
+            "renameProvider": { "prepareProvider": true },
+            "codeActionProvider": { "codeActionKinds": ["quickfix", edits::FIX_ALL] },
+            "documentFormattingProvider": true,
+            "codeLensProvider": { "resolveProvider": false },
+            "executeCommandProvider": { "commands": [commands::PREVIEW, commands::TEST] },
+        },
+    })
+}
