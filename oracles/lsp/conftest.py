@@ -81,7 +81,7 @@ class Editor:
 
     async def settle(self):
         """Waits for the checks of whole workspaces."""
-        while any(project.busy for project in await self.client.protocol.send_request_async("runi/status", None)):
+        while any(project["busy"] for project in await self.client.protocol.send_request_async("runi/status", None)):
             await asyncio.sleep(0.02)
 
     def diagnostics(self, path):
@@ -142,7 +142,7 @@ class Editor:
 
 
 @pytest_lsp.fixture(config=pytest_lsp.ClientServerConfig(server_command=[RUNI, "lsp", "--stdio"]))
-async def client(lsp_client):
+async def client(lsp_client: pytest_lsp.LanguageClient):
     @lsp_client.feature(types.CLIENT_REGISTER_CAPABILITY)
     def register(_):
         return None

@@ -23,6 +23,14 @@ async def test_diagnostics_follow_buffers_and_the_disk(editor):
     assert editor.covered(ORDERS, editor.diagnostics(ORDERS)[0]["range"]) == "amout"
     editor.close(ORDERS)
 
+    # Only a whole check finds a missing file. Its place moves with the text until the next one.
+    editor.replace(TOTALS, "data/orders", "data/none")
+    assert await editor.codes(TOTALS) == ["E0608"]
+    editor.replace(TOTALS, "Feature:", "# new\nFeature:")
+    await editor.request("textDocument/codeLens", editor.document(TOTALS))
+    assert editor.covered(TOTALS, editor.diagnostics(TOTALS)[0]["range"]) == '"data/none.csv"'
+    editor.close(TOTALS)
+
     editor.replace("Runi.toml", "[lints]", "[lints")
     assert await editor.codes("Runi.toml")
     editor.close("Runi.toml")
@@ -78,6 +86,7 @@ async def test_completion_in_unfinished_text(editor):
         assert wanted in found and unwanted not in found, typed
     found = await offered("  @step(name=A)\n    @when ^\n")
     assert (found["amount"], found["email"]) == ("decimal(10, 2) (Trim)", "string, sensitive (Trim)")
+    assert all((await offered("  @^")).values())
     assert await offered("  # am^") == {}
     for typed, wanted in [("  b ^", "int64"), ("  b string @^", "@pii"), ("  b string @mask(^", "hash"), ("  @key(^", "a")]:
         assert wanted in await offered(typed, CONTRACTS, "Contract: C\n  a int64\n"), typed
@@ -94,7 +103,10 @@ async def test_renames_keep_the_outputs_and_the_tests(editor):
 
     await rename(TOTALS, "name=Tr^im", "Strip")
     assert "from Strip t" in editor.text(TOTALS) and "Step: Strip(" in editor.text(STEPS)
+    release = '  @step(name=Size)\n    @do size = length(email)\n    @release(OrderRaw.email, because="a length", by="@shop")\n'
+    editor.replace(TOTALS, "  @step(name=Daily)", release + "  @step(name=Daily)")
     await rename(CONTRACTS, "Order^Raw", "Export")
+    editor.replace(TOTALS, release.replace("OrderRaw", "Export"), "")
     assert "contract=Export) as order_raw" in editor.text(TOTALS)
     await rename(ORDERS, "contract=Or^der)", "Clean")
     assert "contract=Clean, name=order)" in editor.text(ORDERS)
@@ -107,7 +119,11 @@ async def test_renames_keep_the_outputs_and_the_tests(editor):
     await rename("contracts/new.contract", "  i^d", "number")
     assert editor.text("contracts/new.contract") == "Contract: New\n  number  int64\n  @key(number)\n  @rule \"id\": number > 0\n"
 
+    editor.replace(STEPS, "@module", "Step: Shout(column: column<string>)\n  @do $column = upper($column)\n\n@module")
+    editor.replace(TOTALS, "select t.", "with other as (select 1 as one) select t.")
     for path, marked, new, reason in [
+        (STEPS, "Step: St^rip", "Shout", "another step"),
+        (TOTALS, "from stri^pped", "other", "defines its own"),
         (CONTRACTS, "Exp^ort", "Clean", "would cause"),
         (CONTRACTS, "Exp^ort", "two words", "cannot be a name"),
         (CONTRACTS, "amo^unt", "sum_eur", "@renamed_from"),

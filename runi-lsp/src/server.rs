@@ -46,7 +46,7 @@ enum Phase {
 pub(crate) struct Server {
     pub(crate) host: Host,
     pub(crate) events: Sender<Event>,
-    /// The threads of whole checks. With those of the process, a key would wait for them.
+    /// The threads of whole checks.
     pub(crate) pool: rayon::ThreadPool,
     /// By the address of their directories, or of their only files.
     pub(crate) projects: BTreeMap<Url, Project>,
@@ -64,7 +64,16 @@ pub(crate) struct Server {
 ///
 /// # Errors
 /// When a thread cannot be started, or the output cannot be written.
-pub fn serve(input: impl Read + Send + 'static, mut output: impl Write, host: Host) -> io::Result<bool> {
+pub fn serve(input: impl Read + Send + 'static, output: impl Write + Send, host: Host) -> io::Result<bool> {
+    thread_pool(&host)?.install(|| answer_messages(input, output, host))
+}
+
+/// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a check, a preview or a test.
+fn thread_pool(host: &Host) -> io::Result<rayon::ThreadPool> {
+    rayon::ThreadPoolBuilder::new().stack_size(host.stack_size).build().map_err(io::Error::other)
+}
+
+fn answer_messages(input: impl Read + Send + 'static, mut output: impl Write, host: Host) -> io::Result<bool> {
     let (events, receiver) = mpsc::channel();
     let sender = events.clone();
     std::thread::Builder::new().spawn(move || {
@@ -72,7 +81,7 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write, host: Ho
         let read = std::iter::from_fn(|| transport::read(&mut input)).map(|read| read.map_or_else(Event::Refusal, Event::Message));
         read.chain([Event::EndOfInput]).all(|event| sender.send(event).is_ok())
     })?;
-    let pool = rayon::ThreadPoolBuilder::new().stack_size(host.stack_size).build().map_err(io::Error::other)?;
+    let pool = thread_pool(&host)?;
     let mut server = Server {
         host,
         events,
@@ -102,7 +111,7 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write, host: Ho
             Some(Event::Message(Message::Request(request))) => server.request(request),
             Some(Event::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
             Some(Event::Checked(project, finished)) => {
-                drop(server.guarded(|server| server.finish_check(&project, finished.map(|one| *one))))
+                server.guarded(|server| server.finish_check(&project, finished.map(|one| *one)));
             }
             Some(Event::Ran(id, outcome)) => server.finish_command(id, outcome),
             Some(Event::Message(Message::Response(_))) | None => {}

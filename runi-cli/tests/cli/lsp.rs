@@ -28,7 +28,7 @@ struct Editor<'s> {
 impl<'s> Editor<'s> {
     fn start(space: &'s Space, host: Host) -> Self {
         let ((from_editor, input), (output, to_editor)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
-        std::thread::Builder::new().stack_size(STACK_SIZE).spawn(move || runi_lsp::serve(from_editor, to_editor, host)).unwrap();
+        std::thread::spawn(move || runi_lsp::serve(from_editor, to_editor, host));
         let mut editor = Self { space, input, output: BufReader::new(output), others: Vec::new() };
         editor.ask("initialize", json!({ "capabilities": {} }));
         editor

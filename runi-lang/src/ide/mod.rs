@@ -268,8 +268,8 @@ impl Analysis {
     /// # Errors
     /// When the workspace could not be opened. The earlier results stay.
     pub fn finish(&mut self, finished: Finished) -> Result<BTreeSet<String>, OpenError> {
-        self.settled = finished.revision;
         let (instance, mut problems) = finished.result?;
+        self.settled = finished.revision;
         let earlier = std::mem::replace(&mut self.current, instance);
         self.spare = std::mem::replace(&mut self.is_loaded, true).then_some(earlier);
         if !self.is_settled() {

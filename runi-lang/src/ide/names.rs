@@ -188,6 +188,14 @@ impl Finder<'_> {
         for index in 0..scenario.steps.len() {
             self.step(scenario, index, Scope::of_step(tables, scenario, index));
         }
+        let of_steps = scenario.steps.iter().flat_map(|step| &step.releases);
+        for release in scenario.sources.iter().flat_map(|source| &source.releases).chain(of_steps) {
+            if let Some((contract, _)) = release.value.field.split_once('.')
+                && let Some(range) = self.document.range_of(&release.value.field, release.range)
+            {
+                self.contract_use(contract, range);
+            }
+        }
         for sink in &scenario.sinks {
             self.contract_argument(sink.args.named("contract"));
             if let SinkRoute::When(sql) = &sink.route {

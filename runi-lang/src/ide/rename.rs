@@ -1,9 +1,10 @@
 //! Renames a contract, a field, a reusable step, or a source or step of a scenario. The compiler checks the result before the editor gets it.
 
 use super::Analysis;
-use super::document::Document;
+use super::document::{Document, words};
 use super::names::{Role, Symbol};
-use crate::ast::SinkRoute;
+use crate::ast::{Scenario, SinkRoute};
+use crate::check::{Lookup, StepKey};
 use crate::workspace::Report;
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Edit, Severity};
@@ -61,6 +62,10 @@ impl Analysis {
         // The editor may not have told of all changes on disk.
         let before = self.current.check(self.texts.clone(), &self.settings).map_err(|error| error.to_string())?;
         let (symbol, _) = self.rename_target(path, offset)?;
+        // A use could refer to the other step afterwards, without any error.
+        if matches!(&symbol, Symbol::Step(key) if key.name != new) && !self.current.workspace.lookup().steps(new).is_empty() {
+            return Err(format!("another step has the name `{new}`; choose a different one"));
+        }
         let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
         for path in self.files_with(&symbol, path) {
             let Some(document) = self.document(&path) else { continue };
@@ -70,6 +75,9 @@ impl Analysis {
             }
             if let Some(error) = document.model.diagnostics.iter().find(|found| found.is_error()) {
                 return Err(format!("correct {} in {path} first, because it may hide a use: {}", error.code, error.message));
+            }
+            if let Some(name) = document.shadowed(&symbol, new, &own) {
+                return Err(format!("a `with` in {path} defines its own `{name}`; give that query another name first"));
             }
             own.sort_by_key(|(range, _)| (range.start(), range.end()));
             own.dedup();
@@ -101,6 +109,21 @@ fn new_problem<'r>(before: &'r Report, after: &'r Report) -> Option<&'r Diagnost
 }
 
 impl Document<'_> {
+    /// The old or the new name of a view, if a `with` in a scenario with one of these edits defines it too. The query would still compile, but
+    /// read other rows.
+    fn shadowed(&self, symbol: &Symbol, new: &str, edits: &[(TextRange, String)]) -> Option<String> {
+        let (Symbol::View { name: old, .. } | Symbol::Step(StepKey { name: old, .. })) = symbol else { return None };
+        let is_edited = |scenario: &&Scenario| edits.iter().any(|(range, _)| scenario.range.contains_range(*range));
+        self.feature()?.scenarios.iter().filter(is_edited).flat_map(|scenario| scenario.sql()).find_map(|sql| {
+            let words = words(&sql.text, sql.range.start());
+            words.windows(3).find_map(|three| {
+                let [before, name, after] = three else { return None };
+                let begins = before.is("with") || before.is("recursive") || before.is(",") && words.iter().any(|word| word.is("with"));
+                (begins && (after.is("as") || after.is("(")) && (name.text == *old || name.text == new)).then(|| name.text.clone())
+            })
+        })
+    }
+
     fn renames(&self, symbol: &Symbol, new: &str) -> Vec<(TextRange, String)> {
         let insert = |at: TextSize, text: String| (TextRange::empty(at), text);
         let occurrences = self.occurrences(symbol);
