@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -115,12 +116,14 @@ impl Server {
         self.running.threads -= 1;
         let Some(title) = self.running.titles.remove(&id) else { return };
         if !self.client_has("/initializationOptions/showsResults") {
-            let whole = format!("{title}\n\n{text}");
-            // A message is too small for a table in most editors.
-            let is_file = text.trim_end().contains('\n') && self.client_has("/capabilities/window/showDocument/support");
-            match is_file.then(|| self.running.store(&whole)).flatten() {
-                Some(uri) => self.ask("window/showDocument", json!({ "uri": uri, "takeFocus": true })),
-                None => self.show(if ok { MessageType::INFO } else { MessageType::ERROR }, whole),
+            // Some editors show only one line of a message.
+            let file = text.trim_end().contains('\n').then(|| self.running.store(&format!("{title}\n\n{text}"))).flatten();
+            match file.as_ref().filter(|_| self.client_has("/capabilities/window/showDocument/support")).map(Url::from_file_path) {
+                Some(Ok(uri)) => self.ask("window/showDocument", json!({ "uri": uri, "takeFocus": true })),
+                _ => {
+                    let copy = file.map(|file| format!(" (also in {})", file.display())).unwrap_or_default();
+                    self.show(if ok { MessageType::INFO } else { MessageType::ERROR }, format!("{title}{copy}: \n{text}"));
+                }
             }
         }
         self.respond(id, Ok(json!({ "title": title, "text": text, "ok": ok })));
@@ -129,7 +132,7 @@ impl Server {
 
 impl Running {
     /// Writes a result to a file that only the user can read, and that is removed when the server ends.
-    fn store(&mut self, text: &str) -> Option<Url> {
+    fn store(&mut self, text: &str) -> Option<PathBuf> {
         if self.results.is_none() {
             let mut builder = tempfile::Builder::new();
             #[cfg(unix)]
@@ -140,6 +143,6 @@ impl Running {
         *count += 1;
         let path = directory.path().join(format!("result-{count}.txt"));
         std::fs::write(&path, text).ok()?;
-        Url::from_file_path(path).ok()
+        Some(path)
     }
 }
