@@ -126,7 +126,7 @@ async def test_renames_keep_the_outputs_and_the_tests(editor):
         (TOTALS, "from stri^pped", "other", "defines its own"),
         (CONTRACTS, "Exp^ort", "Clean", "would cause"),
         (CONTRACTS, "Exp^ort", "two words", "cannot be a name"),
-        (CONTRACTS, "amo^unt", "sum_eur", "@renamed_from"),
+        (CONTRACTS, "amo^unt", "total", "has the name `total` already"),
         (TOTALS, "as to^tal", "all_orders", "cannot be renamed"),
         (TOTALS, "Fea^ture", "x", "put the cursor"),
     ]:
@@ -136,6 +136,45 @@ async def test_renames_keep_the_outputs_and_the_tests(editor):
     (editor.root / "out/totals.csv").unlink()
     assert editor.runi("test").returncode == 0 and editor.runi("run").returncode == 0
     assert sorted((editor.root / "out/totals.csv").read_text().splitlines()) == totals
+
+
+async def test_a_field_is_renamed_with_its_column(editor):
+    await editor.start()
+    assert editor.runi("fmt").returncode == 0 and editor.runi("run").returncode == 0
+    totals = sorted((editor.root / "out/totals.csv").read_text().splitlines())
+
+    async def rename(path, marked, new):
+        editor.apply((await editor.request("textDocument/rename", {**editor.at(path, marked), "newName": new}))["changes"])
+
+    query = "with x(amount) as (select amount from Trim) select t.ordered_on"
+    editor.replace(TOTALS, "select t.ordered_on", query)
+    editor.replace(TOTALS, "from Trim t", "from Trim t where t.amount in (select x.amount from x) and 'amount' <> ''")
+    await rename(ORDERS, "when amo^unt", "price")
+    assert editor.text(CONTRACTS).count("@renamed_from(amount, to=price)") == 2
+    assert "`OrderRaw`" in editor.client.messages[-1].message
+    assert editor.text(TOTALS).count("amount") == 1 and "no amount is negative: `price >= 0`" in editor.text(ORDERS)
+    assert editor.runi("test").returncode == 0 and editor.runi("run").returncode == 0
+    assert sorted((editor.root / "out/totals.csv").read_text().splitlines()) == totals
+    await rename(CONTRACTS, "  pri^ce", "amount")
+    assert editor.text(CONTRACTS).count("@renamed_from(price, to=amount)") == editor.text(CONTRACTS).count("@renamed_from") == 2
+
+    # The scenario computes this one, and two sinks write it.
+    await rename(CONTRACTS, "  si^ze", "bucket")
+    assert "| order_id | bucket" in editor.text(ORDERS) and editor.text(CONTRACTS).count("to=bucket") == 2
+    release = '  @step(name=Size)\n    @do n = length(email)\n    @release(OrderRaw.email, because="email", by="@shop")\n'
+    editor.replace(TOTALS, "  @step(name=Daily)", release + "  @step(name=Daily)")
+    await rename(CONTRACTS, "  em^ail", "mail")
+    assert '@release(OrderRaw.mail, because="email"' in editor.text(TOTALS) and "@pii(email)" in editor.text(CONTRACTS)
+    assert await editor.codes(ORDERS) == []
+
+    editor.replace(TOTALS, "  @step(name=Trim", '  @source(type=csv, path="data/orders.csv", contract=Other) as other\n  @step(from=order_raw, name=Trim')
+    editor.replace(CONTRACTS, "Contract: OrderSize", "Contract: Other\n  amount  string\n\nContract: OrderSize")
+    with pytest.raises(JsonRpcException, match="`Other.amount`, which is a different field"):
+        await rename(CONTRACTS, "  amo^unt", "cost")
+    editor.replace(TOTALS, "contract=OrderRaw)", 'path="x, contract=OrderRaw)')
+    for marked in ["Order^Raw", "  order^_id"]:
+        with pytest.raises(JsonRpcException, match="may hide a use"):
+            await rename(CONTRACTS, marked, "Hidden")
 
 
 async def test_fixes_and_formatting_give_the_text_of_the_commands(editor):

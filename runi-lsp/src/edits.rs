@@ -4,8 +4,8 @@ use crate::commands;
 use crate::project::Project;
 use crate::server::Server;
 use lsp_types::{
-    CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, Range, RenameParams, TextDocumentPositionParams, TextEdit, Url,
-    WorkspaceEdit,
+    CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, MessageType, Range, RenameParams, TextDocumentPositionParams,
+    TextEdit, Url, WorkspaceEdit,
 };
 use runi_model::diagnostic::{Applicability, Edit};
 use std::collections::HashMap;
@@ -42,13 +42,19 @@ impl Server {
         let (key, path) = self.place(&at.text_document.uri).ok_or(NOT_OURS)?;
         let project = self.projects.get_mut(&key).ok_or(NOT_OURS)?;
         let offset = project.lines(&path).offset(at.position);
-        let edits = project.analysis.rename(&path, offset, &params.new_name)?;
-        Ok(workspace_edit(project, &edits))
+        let renamed = project.analysis.rename(&path, offset, &params.new_name)?;
+        let edit = workspace_edit(project, &renamed.edits);
+        if let Some(note) = renamed.note {
+            self.show(MessageType::INFO, note);
+        }
+        Ok(edit)
     }
 
-    pub(crate) fn code_actions(&self, params: &CodeActionParams) -> Option<Vec<CodeAction>> {
+    pub(crate) fn code_actions(&mut self, params: &CodeActionParams) -> Option<Vec<CodeAction>> {
         let uri = &params.text_document.uri;
-        let (project, path) = self.file(uri)?;
+        let (key, path) = self.place(uri)?;
+        let fixed = self.projects.get_mut(&key)?.analysis.fixed(&path);
+        let project = self.projects.get(&key)?;
         let lines = project.lines(&path);
         let is_selected = |range: Range| range.start.line <= params.range.end.line && params.range.start.line <= range.end.line;
         let mut actions = Vec::new();
@@ -68,7 +74,7 @@ impl Server {
                 });
             }
         }
-        actions.extend(project.analysis.fixed(&path).map(|text| CodeAction {
+        actions.extend(fixed.map(|text| CodeAction {
             title: "Apply all safe fixes in this file".to_owned(),
             kind: Some(CodeActionKind::new(FIX_ALL)),
             edit: Some(WorkspaceEdit::new(HashMap::from([(uri.clone(), lines.edits_to(&text))]))),

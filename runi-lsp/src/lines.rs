@@ -8,6 +8,9 @@ use std::sync::Arc;
 pub(crate) struct Lines {
     text: Arc<str>,
     starts: Vec<usize>,
+    /// The offset of each character outside of ASCII, and how many more bytes than code units the text has up to its end. With these, a
+    /// position does not cost more in a long line.
+    wide: Vec<(usize, usize)>,
 }
 
 impl Lines {
@@ -16,7 +19,13 @@ impl Lines {
         let bytes = text.as_bytes();
         let ends = (0..bytes.len()).filter(|&at| bytes[at] == b'\n' || bytes[at] == b'\r' && bytes.get(at + 1) != Some(&b'\n'));
         let starts = std::iter::once(0).chain(ends.map(|at| at + 1)).collect();
-        Self { text, starts }
+        let mut surplus = 0;
+        let wide = text.char_indices().filter(|(_, c)| !c.is_ascii()).map(|(at, c)| {
+            surplus += c.len_utf8() - c.len_utf16();
+            (at, surplus)
+        });
+        let wide = wide.collect();
+        Self { text, starts, wide }
     }
 
     /// For a file that is not open. An editor leaves out its byte order mark.
@@ -46,7 +55,12 @@ impl Lines {
         let line = self.starts.partition_point(|start| *start <= offset).saturating_sub(1);
         let before = self.text.get(self.starts[line]..offset).unwrap_or_default().trim_end_matches('\r');
         let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Position::new(narrow(line), narrow(before.encode_utf16().count()))
+        Position::new(narrow(line), narrow(self.units_before(self.starts[line] + before.len()) - self.units_before(self.starts[line])))
+    }
+
+    fn units_before(&self, offset: usize) -> usize {
+        let count = self.wide.partition_point(|(at, _)| *at < offset);
+        offset - self.wide[..count].last().map_or(0, |(_, surplus)| *surplus)
     }
 
     pub(crate) fn range(&self, range: TextRange) -> Range {

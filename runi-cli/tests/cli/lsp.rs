@@ -17,10 +17,21 @@ fn host() -> Host {
     Host { settings, functions: Functions::new, now: || 0, run: Arc::new(|_| panic!("nothing may run")), stack_size: STACK_SIZE }
 }
 
+/// `None` when the server has ended.
+fn read_message(output: &mut BufReader<PipeReader>) -> Option<Value> {
+    let mut header = String::new();
+    while !header.ends_with("\r\n\r\n") {
+        output.read_line(&mut header).ok().filter(|count| *count > 0)?;
+    }
+    let mut body = vec![0; header.trim_start_matches("Content-Length:").trim().parse().unwrap()];
+    output.read_exact(&mut body).unwrap();
+    Some(serde_json::from_slice(&body).unwrap())
+}
+
 struct Editor<'s> {
     space: &'s Space,
     input: PipeWriter,
-    output: BufReader<PipeReader>,
+    output: mpsc::Receiver<Value>,
     /// All messages that nobody has waited for.
     others: Vec<Value>,
 }
@@ -29,7 +40,9 @@ impl<'s> Editor<'s> {
     fn start(space: &'s Space, host: Host) -> Self {
         let ((from_editor, input), (output, to_editor)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
         std::thread::spawn(move || runi_lsp::serve(from_editor, to_editor, host));
-        let mut editor = Self { space, input, output: BufReader::new(output), others: Vec::new() };
+        let (mut bytes, (messages, output)) = (BufReader::new(output), mpsc::channel());
+        std::thread::spawn(move || std::iter::from_fn(|| read_message(&mut bytes)).all(|message| messages.send(message).is_ok()));
+        let mut editor = Self { space, input, output, others: Vec::new() };
         editor.ask("initialize", json!({ "capabilities": {} }));
         editor
     }
@@ -48,13 +61,8 @@ impl<'s> Editor<'s> {
 
     fn wait_for(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
-            let mut header = String::new();
-            while !header.ends_with("\r\n\r\n") {
-                assert!(self.output.read_line(&mut header).unwrap() > 0, "the server has ended");
-            }
-            let mut body = vec![0; header.trim_start_matches("Content-Length:").trim().parse().unwrap()];
-            self.output.read_exact(&mut body).unwrap();
-            let message = serde_json::from_slice(&body).unwrap();
+            // Only a broken server reaches this limit.
+            let message = self.output.recv_timeout(std::time::Duration::from_secs(180)).expect("the server does not answer");
             if is_wanted(&message) {
                 return message;
             }
@@ -146,6 +154,19 @@ fn each_request_is_answered_in_half_written_files() {
     editor.settle();
     assert!(editor.codes(ORDERS).is_empty());
     assert!(editor.others.iter().all(|message| message["method"] == "textDocument/publishDiagnostics"));
+}
+
+#[test]
+fn all_fixes_leave_out_one_that_causes_an_error() {
+    let space = Space::orders();
+    let mut editor = Editor::start(&space, host());
+    editor.open(ORDERS);
+    // With the right name of the argument, the compiler sees that its value is wrong.
+    let text = space.text(ORDERS).replace("Feature:", "feature:").replace("max_invalid=25%", "max_invald=many");
+    editor.change(ORDERS, &text);
+    let actions = editor.ask_at("codeAction", ORDERS, 0, 0);
+    let all = actions["result"].as_array().unwrap().iter().find(|action| action["kind"] == "source.fixAll.runi").unwrap().to_string();
+    assert!(all.contains("Feature:") && !all.contains("max_invalid"), "{all}");
 }
 
 #[test]

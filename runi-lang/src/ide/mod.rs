@@ -11,6 +11,7 @@
 //! navigation   definitions and references
 //! outline      symbols, previews and tests
 //! hover, completion, rename
+//! rename_field a field, with its column in scenarios
 //! vocabulary   tags, their arguments and their values
 //! ```
 
@@ -22,12 +23,14 @@ mod names;
 mod navigation;
 mod outline;
 mod rename;
+mod rename_field;
 mod scope;
 mod vocabulary;
 
 pub use completion::{Completion, Completions};
 pub use hover::Hover;
 pub use outline::{Action, Item, Kind, Lens};
+pub use rename::Renamed;
 
 use crate::lower::read_model;
 use crate::syntax::{self, FileKind};
@@ -305,10 +308,20 @@ impl Analysis {
         all
     }
 
-    /// The text of a file after all its safe fixes. `None` if it stays the same.
-    #[must_use]
-    pub fn fixed(&self, path: &str) -> Option<String> {
-        fix::with_safe_fixes(&self.diagnostics(path), path, &self.text(path)?)
+    /// The text of a file after all its safe fixes that cause no new error in it. `None` if it stays the same.
+    pub fn fixed(&mut self, path: &str) -> Option<String> {
+        let (text, diagnostics) = (self.text(path)?, self.diagnostics(path));
+        let (workspace, engine) = (&mut self.current.workspace, &self.settings.engine);
+        let mut problems_with = |text: &Arc<str>| {
+            // Only reading a file can fail, and the next whole check reports this.
+            drop(workspace.edit(&BTreeMap::from([(path, text)]), engine));
+            own_problems(workspace, path, text)
+        };
+        fix::with_safe_fixes(&diagnostics, path, &text, |tried| {
+            let after = problems_with(&Arc::from(tried));
+            // This also puts the text back.
+            fix::has_no_new_errors(&problems_with(&text), &after)
+        })
     }
 
     /// The text as `runi fmt` writes it.

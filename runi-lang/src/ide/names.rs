@@ -219,7 +219,7 @@ impl Finder<'_> {
                 self.column(tables.iter().rev(), &name.value, name.range, Role::Use);
             }
         }
-        for column in scenario.window.iter().flat_map(|window| &window.on) {
+        for column in scenario.window.iter().flat_map(|window| window.on.iter().chain(&window.by)) {
             self.column(tables, &column.value, column.range, Role::Use);
         }
         scenario.quality.iter().flat_map(|quality| &quality.of).for_each(|of| self.view(&of.value, of.range, Role::Use));
@@ -240,6 +240,9 @@ impl Finder<'_> {
             for column in &given.header {
                 self.column(table, &column.value, column.range, Role::Use);
             }
+        }
+        for column in scenario.examples.iter().flat_map(|example| &example.output).flat_map(|expected| &expected.header) {
+            self.column(scope.earlier.iter().rev(), &column.value, column.range, Role::Use);
         }
     }
 
@@ -316,6 +319,6 @@ impl Finder<'_> {
 }
 
 /// Whether a word is a name, but not that of a function or of the type of a literal, as in `date '2026-01-05'`.
-fn is_value(words: &[Word], at: usize) -> bool {
+pub(super) fn is_value(words: &[Word], at: usize) -> bool {
     words.get(at).is_some_and(Word::is_name) && !words.get(at + 1).is_some_and(|next| next.is("(") || next.text.starts_with('\''))
 }

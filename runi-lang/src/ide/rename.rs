@@ -3,6 +3,7 @@
 use super::Analysis;
 use super::document::{Document, words};
 use super::names::{Role, Symbol};
+use super::rename_field::FieldRename;
 use crate::ast::{Scenario, SinkRoute};
 use crate::check::{Lookup, StepKey};
 use crate::workspace::Report;
@@ -12,6 +13,18 @@ use runi_model::name::snake_case;
 use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+/// Ranges of one file with their new texts.
+pub(super) type Replacements = Vec<(TextRange, String)>;
+
+/// The result of [`Analysis::rename`].
+#[derive(Debug, Default)]
+pub struct Renamed {
+    pub edits: Vec<Edit>,
+    /// What the user has to do or to know afterwards.
+    pub note: Option<String>,
+}
 
 impl Analysis {
     /// The range of the name at `offset`.
@@ -31,22 +44,9 @@ impl Analysis {
         match &name.symbol {
             Symbol::Herd(_) => Err("a herd cannot be renamed here, because clusters know it by its name".to_owned()),
             Symbol::Column { .. } => {
-                Err("columns and parameters cannot be renamed here; outputs and tests may depend on the name".to_owned())
+                Err("a computed column or a parameter cannot be renamed here; if a contract has it, rename its field there".to_owned())
             }
-            Symbol::Field { contract, name: field } => {
-                let whole = Symbol::Contract(contract.clone());
-                let uses = |path: &String| {
-                    self.document(path).is_some_and(|file| file.feature().is_some() && !file.occurrences(&whole).is_empty())
-                };
-                match self.files_with(&whole, path).into_iter().find(uses) {
-                    Some(user) => Err(format!(
-                        "`{field}` is also a column in the data of {user}, which an editor cannot change; \
-                         rename it by hand, and add `@renamed_from({field}, to=NEW)` to `{contract}`"
-                    )),
-                    None => Ok((name.symbol.clone(), name.range)),
-                }
-            }
-            Symbol::Contract(_) | Symbol::Step(_) | Symbol::View { .. } => Ok((name.symbol.clone(), name.range)),
+            Symbol::Contract(_) | Symbol::Field { .. } | Symbol::Step(_) | Symbol::View { .. } => Ok((name.symbol.clone(), name.range)),
         }
     }
 
@@ -54,7 +54,7 @@ impl Analysis {
     ///
     /// # Errors
     /// The reason why it cannot be renamed, such as a problem that the new name would cause.
-    pub fn rename(&mut self, path: &str, offset: TextSize, new: &str) -> Result<Vec<Edit>, String> {
+    pub fn rename(&mut self, path: &str, offset: TextSize, new: &str) -> Result<Renamed, String> {
         self.rename_target(path, offset)?;
         if readable_name(new) != new || new == "input" {
             return Err(format!("`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL"));
@@ -66,15 +66,29 @@ impl Analysis {
         if matches!(&symbol, Symbol::Step(key) if key.name != new) && !self.current.workspace.lookup().steps(new).is_empty() {
             return Err(format!("another step has the name `{new}`; choose a different one"));
         }
+        let field = match &symbol {
+            Symbol::Field { name, .. } if name == new => return Ok(Renamed::default()),
+            Symbol::Field { contract, name } => Some(FieldRename::new(self, path, contract, name, new)),
+            _ => None,
+        };
+        let (paths, names): (_, Vec<&str>) = match (&field, &symbol) {
+            (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
+            (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => (self.files_with(&symbol, path), vec![name.as_str()]),
+            (None, _) => (self.files_with(&symbol, path), Vec::new()),
+        };
         let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
-        for path in self.files_with(&symbol, path) {
+        for path in paths {
             let Some(document) = self.document(&path) else { continue };
-            let mut own = document.renames(&symbol, new);
+            let mut own = field.as_ref().map_or_else(|| Ok(document.renames(&symbol, new)), |field| field.edits(&document))?;
+            // After any error, the columns of the next steps may be unknown.
+            let problems = if field.is_some() { self.current.workspace.problems_of(&path) } else { document.model.diagnostics.to_vec() };
+            if let Some(error) = problems.iter().find(|found| found.is_error())
+                && (!own.is_empty() || names.iter().any(|name| document.text.contains(name)))
+            {
+                return Err(format!("correct {} in {path} first, because it may hide a use: {}", error.code, error.message));
+            }
             if own.is_empty() {
                 continue;
-            }
-            if let Some(error) = document.model.diagnostics.iter().find(|found| found.is_error()) {
-                return Err(format!("correct {} in {path} first, because it may hide a use: {}", error.code, error.message));
             }
             if let Some(name) = document.shadowed(&symbol, new, &own) {
                 return Err(format!("a `with` in {path} defines its own `{name}`; give that query another name first"));
@@ -86,11 +100,21 @@ impl Analysis {
             texts.insert(path.clone(), text.into());
             edits.extend(own.into_iter().map(|(range, text)| Edit { path: path.clone(), range, text }));
         }
-        let after = self.current.check(texts, &self.settings);
+        let columns = |analysis: &Self, expected| field.as_ref().map(|field| field.columns(analysis, expected)).unwrap_or_default();
+        let expected = columns(self, true);
+        let after = self.current.check(texts.clone(), &self.settings);
+        let originals = std::mem::replace(&mut self.texts, texts);
+        // The texts of the editor must not be lost.
+        let actual = catch_unwind(AssertUnwindSafe(|| columns(self, false)));
+        self.texts = originals;
+        let actual = actual.unwrap_or_else(|panic| resume_unwind(panic));
         let restored = self.current.check(self.texts.clone(), &self.settings);
-        match new_problem(&before, &restored.and(after).map_err(|error| error.to_string())?) {
-            Some(found) => Err(format!("the name `{new}` would cause {} in {}: {}", found.code, found.place.path, found.message)),
-            None => Ok(edits),
+        if let Some(found) = new_problem(&before, &restored.and(after).map_err(|error| error.to_string())?) {
+            return Err(format!("the name `{new}` would cause {} in {}: {}", found.code, found.place.path, found.message));
+        }
+        match expected.iter().find(|(view, columns)| actual.get(*view) != Some(*columns)) {
+            Some((view, _)) => Err(format!("{view} would get other columns; use `as` in its SQL, or rename the column in its step first")),
+            None => Ok(Renamed { edits, note: field.and_then(|field| field.note()) }),
         }
     }
 }
@@ -124,7 +148,7 @@ impl Document<'_> {
         })
     }
 
-    fn renames(&self, symbol: &Symbol, new: &str) -> Vec<(TextRange, String)> {
+    fn renames(&self, symbol: &Symbol, new: &str) -> Replacements {
         let insert = |at: TextSize, text: String| (TextRange::empty(at), text);
         let occurrences = self.occurrences(symbol);
         let mut edits = Vec::new();

@@ -65,11 +65,19 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> Changes {
     changes
 }
 
-/// The text of one file after the safe fixes of these diagnostics. `None` if it stays the same.
-pub(crate) fn with_safe_fixes(diagnostics: &[Diagnostic], path: &str, text: &Arc<str>) -> Option<String> {
+/// The text of one file after those safe fixes of these diagnostics whose result `is_valid`. `None` if it stays the same.
+pub(crate) fn with_safe_fixes(
+    diagnostics: &[Diagnostic],
+    path: &str,
+    text: &Arc<str>,
+    mut is_valid: impl FnMut(&str) -> bool,
+) -> Option<String> {
     let mut fixes = chosen(diagnostics, true).0;
     fixes.retain(|fix| fix.edits.iter().all(|edit| edit.path == path));
-    apply(&fixes, |_| Some(Arc::clone(text))).files.remove(path)
+    let fixed = |fixes: &[&Fix]| apply(fixes, |_| Some(Arc::clone(text))).files.remove(path);
+    let mut trial = Trial::default();
+    trial.add_valid(&fixes, &mut |fixes| Ok(fixed(fixes).is_none_or(|text| is_valid(&text)))).ok()?;
+    fixed(&trial.taken)
 }
 
 /// Whether two edits exclude each other. Two insertions at the same offset do, because their order is unknown.
@@ -98,32 +106,35 @@ impl Workspace {
     /// When the workspace cannot be read.
     pub fn fix(&self, report: &Report, safe_only: bool, engine: impl Fn() -> Arc<dyn SqlEngine>) -> Result<Changes, OpenError> {
         let (fixes, unsafe_left) = chosen(&report.diagnostics, safe_only);
-        let mut trial = Trial { workspace: self, report, engine: &engine, taken: Vec::new(), refused: Vec::new() };
-        trial.add_valid(&fixes)?;
+        let changes = |fixes: &[&Fix]| apply(fixes, |path| report.sources.get(path).cloned().or_else(|| self.text(path)));
+        let mut trial = Trial::default();
+        trial.add_valid(&fixes, &mut |fixes| {
+            let files = changes(fixes).files;
+            if files.is_empty() {
+                return Ok(true);
+            }
+            let tree = Overlay { below: Arc::clone(self.tree()), files };
+            let after = Self::with_tree(Arc::new(tree), Some(&self.environment_name))?.check(&engine)?;
+            Ok(has_no_new_errors(&report.diagnostics, &after.diagnostics))
+        })?;
         let refused = trial.refused.iter().map(|fix| fix.title.clone()).collect();
-        Ok(Changes { refused, unsafe_left, ..trial.changes(&trial.taken) })
+        Ok(Changes { refused, unsafe_left, ..changes(&trial.taken) })
     }
 }
 
 /// Searches for the fixes that introduce no error.
+#[derive(Default)]
 struct Trial<'t> {
-    workspace: &'t Workspace,
-    report: &'t Report,
-    engine: &'t dyn Fn() -> Arc<dyn SqlEngine>,
     taken: Vec<&'t Fix>,
     refused: Vec<&'t Fix>,
 }
 
 impl<'t> Trial<'t> {
-    fn changes(&self, fixes: &[&Fix]) -> Changes {
-        apply(fixes, |path| self.report.sources.get(path).cloned().or_else(|| self.workspace.text(path)))
-    }
-
     /// Adds the fixes that introduce no error together with those already taken. A set with an error is split in half, so that a single bad
     /// fix among many costs few checks.
-    fn add_valid(&mut self, fixes: &[&'t Fix]) -> Result<(), OpenError> {
+    fn add_valid(&mut self, fixes: &[&'t Fix], is_valid: &mut impl FnMut(&[&Fix]) -> Result<bool, OpenError>) -> Result<(), OpenError> {
         let together = [self.taken.as_slice(), fixes].concat();
-        if fixes.is_empty() || self.adds_no_errors(&self.changes(&together))? {
+        if fixes.is_empty() || is_valid(&together)? {
             self.taken = together;
             return Ok(());
         }
@@ -132,34 +143,20 @@ impl<'t> Trial<'t> {
             return Ok(());
         }
         let (first, second) = fixes.split_at(fixes.len() / 2);
-        self.add_valid(first)?;
-        self.add_valid(second)
-    }
-
-    fn adds_no_errors(&self, changes: &Changes) -> Result<bool, OpenError> {
-        if changes.files.is_empty() {
-            return Ok(true);
-        }
-        let tree = Overlay { below: Arc::clone(self.workspace.tree()), files: changes.files.clone() };
-        let after = Workspace::with_tree(Arc::new(tree), Some(&self.workspace.environment_name))?.check(self.engine)?;
-        Ok(new_errors(self.report, &after).is_empty())
+        self.add_valid(first, is_valid)?;
+        self.add_valid(second, is_valid)
     }
 }
 
-/// The errors that occur more often than before, counted by file and code, because edits move offsets.
-fn new_errors(before: &Report, after: &Report) -> Vec<Diagnostic> {
-    let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-    for diagnostic in before.diagnostics.iter().filter(|diagnostic| diagnostic.is_error()) {
-        *counts.entry((&diagnostic.place.path, &diagnostic.code)).or_default() += 1;
-    }
-    let mut new = Vec::new();
-    for diagnostic in after.diagnostics.iter().filter(|diagnostic| diagnostic.is_error()) {
-        match counts.get_mut(&(diagnostic.place.path.as_str(), diagnostic.code.as_str())) {
-            Some(count) if *count > 0 => *count -= 1,
-            _ => new.push(diagnostic.clone()),
+/// Whether no error occurs more often than before. They are counted by file and code, because edits move offsets.
+pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> bool {
+    let mut counts: BTreeMap<(&str, &str), isize> = BTreeMap::new();
+    for (diagnostics, sign) in [(before, 1), (after, -1)] {
+        for diagnostic in diagnostics.iter().filter(|diagnostic| diagnostic.is_error()) {
+            *counts.entry((&diagnostic.place.path, &diagnostic.code)).or_default() += sign;
         }
     }
-    new
+    counts.values().all(|count| *count >= 0)
 }
 
 /// A tree with some files replaced. It has no disk root, so that the check does not write to the cache.
