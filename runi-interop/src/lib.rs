@@ -3,6 +3,7 @@
 //! ```text
 //! import   ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Go and Rust sources, samples of data → contracts
 //! export   contracts → ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Arrow, Markdown
+//! dbt      a project of dbt → a workspace
 //! ```
 //!
 //! Nothing is lost silently: everything that a format or a contract cannot express is a [`Loss`] with its place.
@@ -11,6 +12,7 @@ mod annotate;
 mod check;
 mod comments;
 mod compare;
+pub mod dbt;
 mod document;
 mod error;
 pub mod export;

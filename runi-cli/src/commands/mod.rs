@@ -31,6 +31,7 @@ mod fmt;
 mod follow;
 mod gitops;
 mod growth;
+mod import;
 mod init;
 mod inspect;
 mod job;
@@ -77,6 +78,9 @@ use clap::Subcommand;
 pub(crate) enum Command {
     /// Create a workspace
     Init(init::InitArgs),
+    /// Create a workspace from the project of another tool
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// Check all contracts, features and herds without running anything
     Check(check::CheckArgs),
     /// Format contract and feature files
@@ -226,6 +230,7 @@ impl Command {
     pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Init(args) => init::exec(args, global, shell),
+            Self::Import(import::ImportCommand::Dbt(args)) => import::exec(args, global, shell),
             Self::Check(args) => check::exec(args, global, shell),
             Self::Fmt(args) => fmt::exec(args, global, shell),
             Self::Fix(args) => fix::exec(args, global, shell),

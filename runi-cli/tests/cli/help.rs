@@ -165,6 +165,10 @@ fn every_example_runs() {
     for example in all.into_iter().filter(|example| !needs_server(example)) {
         // `runi init` needs a directory without a workspace.
         let space = if example.starts_with("runi init") { Space::empty() } else { made.copied() };
+        if example.starts_with("runi import dbt") {
+            space.write("jaffle_shop/dbt_project.yml", "name: jaffle_shop\n");
+            space.write("jaffle_shop/seeds/orders.csv", "id\n1\n");
+        }
         if example.contains("--from data/") {
             space.write("data/orders.csv", made.bytes("data/orders.csv"));
         }

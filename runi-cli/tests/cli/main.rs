@@ -15,6 +15,7 @@ mod compatibility;
 mod contract_history;
 mod coverage;
 mod databases;
+mod dbt;
 mod deletion_vectors;
 mod diff;
 mod documents;

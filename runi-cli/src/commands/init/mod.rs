@@ -113,7 +113,7 @@ fn workspace_name(target: &Path) -> String {
 }
 
 /// Returns an error if one of the files exists.
-fn refuse_existing<'p>(target: &Path, paths: impl Iterator<Item = &'p str>) -> Result<(), CommandError> {
+pub(super) fn refuse_existing<'p>(target: &Path, paths: impl Iterator<Item = &'p str>) -> Result<(), CommandError> {
     let existing: Vec<&str> = paths.filter(|path| target.join(path).symlink_metadata().is_ok()).collect();
     if existing.is_empty() {
         return Ok(());
@@ -123,7 +123,7 @@ fn refuse_existing<'p>(target: &Path, paths: impl Iterator<Item = &'p str>) -> R
 }
 
 /// Reports the new workspace, and the `commands` to start with.
-fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
+pub(super) fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
     shell.status(Tone::Good, "Created", &format!("a workspace in `{}` ({files} files)", path.display()));
     let place = if path == Path::new(".") { String::new() } else { format!(" -C {}", path.display()) };
     let commands: Vec<String> = commands.iter().map(|command| format!("runi{place} {command}")).collect();
@@ -131,7 +131,7 @@ fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
 }
 
 /// Writes a file, unless it exists.
-fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
+pub(super) fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
     let fail = CommandError::io("write", path);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(&fail)?;

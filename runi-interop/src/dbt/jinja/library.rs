@@ -1,0 +1,114 @@
+//! The macros, documentation blocks and variables of a project and its packages.
+
+use crate::dbt::Dialect;
+use regex::Regex;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// The name of a macro in its own template. With its real name, it would call itself without the handling of `return`.
+pub(super) const ENTRY: &str = "__macro";
+
+const BUILT_IN: [(&str, &str); 3] =
+    [("dbt", include_str!("dbt.jinja")), ("dbt_utils", include_str!("dbt_utils.jinja")), ("dbt_date", include_str!("dbt_date.jinja"))];
+
+#[derive(Debug, Clone)]
+pub(super) struct Macro {
+    /// Empty for a macro that is built in.
+    pub(super) file: String,
+    /// The number of lines above it.
+    pub(super) line: usize,
+    template: String,
+}
+
+#[derive(Debug, Clone)]
+pub(in crate::dbt) struct Library {
+    pub(super) project: String,
+    pub(super) dialect: Dialect,
+    pub(super) target: String,
+    pub(super) docs: BTreeMap<String, String>,
+    pub(in crate::dbt) variables: BTreeMap<String, serde_json::Value>,
+    /// By package and name. Each macro is a template of its own, so a mistake in one affects only its callers.
+    packages: BTreeMap<String, BTreeMap<String, Macro>>,
+}
+
+impl Library {
+    pub(in crate::dbt) fn new(project: &str, dialect: Dialect, target: String) -> Self {
+        let (docs, variables, packages) = Default::default();
+        let mut library = Self { project: project.to_owned(), dialect, target, docs, variables, packages };
+        for (package, code) in BUILT_IN {
+            library.add(package, "", code);
+        }
+        library
+    }
+
+    /// Adds the blocks of a file. Built-in macros stay, because their originals often ask the warehouse.
+    pub(in crate::dbt) fn add(&mut self, package: &str, file: &str, code: &str) {
+        for block in blocks(code) {
+            let name = match block.kind {
+                "macro" => block.name.to_owned(),
+                "test" => format!("test_{}", block.name),
+                "docs" => {
+                    self.docs.insert(block.name.to_owned(), block.body().trim().to_owned());
+                    continue;
+                }
+                _ => continue,
+            };
+            let template = format!("{{% macro {ENTRY}{}endmacro %}}", with_mutable_values(block.rest));
+            let macros = self.packages.entry(package.to_owned()).or_default();
+            macros.entry(name).or_insert(Macro { file: file.to_owned(), line: block.line, template });
+        }
+    }
+
+    pub(super) fn has_package(&self, package: &str) -> bool {
+        self.packages.contains_key(package)
+    }
+
+    pub(super) fn find(&self, package: &str, name: &str) -> Option<&Macro> {
+        self.packages.get(package)?.get(name)
+    }
+
+    /// The template with the name `package.macro`.
+    pub(super) fn template(&self, name: &str) -> Option<String> {
+        let (package, name) = name.rsplit_once('.')?;
+        self.find(package, name).map(|found| found.template.clone())
+    }
+}
+
+/// A block that only dbt's Jinja has, or a macro.
+pub(in crate::dbt) struct Block<'c> {
+    pub(in crate::dbt) kind: &'c str,
+    pub(in crate::dbt) name: &'c str,
+    /// The number of lines above it.
+    pub(in crate::dbt) line: usize,
+    /// From the end of the name to the start of the word that ends the block.
+    rest: &'c str,
+}
+
+impl Block<'_> {
+    pub(in crate::dbt) fn body(&self) -> &str {
+        let after_tag = self.rest.split_once("%}").map_or("", |(_, after)| after);
+        after_tag.rsplit_once("{%").map_or("", |(body, _)| body)
+    }
+}
+
+pub(in crate::dbt) fn blocks(code: &str) -> Vec<Block<'_>> {
+    static BLOCK: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        let kinds = "macro|test|docs|snapshot";
+        Regex::new(&format!(r"(?s)\{{#.*?#\}}|\{{%-?\s*({kinds})\s+([A-Za-z0-9_-]*[A-Za-z0-9_])(.*?\{{%-?\s*)end(?:{kinds})\s*-?%\}}")).ok()
+    });
+    let (mut line, mut counted) = (0, 0);
+    let blocks = BLOCK.iter().flat_map(|pattern| pattern.captures_iter(code)).filter_map(|found| {
+        let kind = found.get(1)?;
+        line += code.get(counted..kind.start())?.matches('\n').count();
+        counted = kind.start();
+        Some(Block { kind: kind.as_str(), name: found.get(2)?.as_str(), line, rest: found.get(3)?.as_str() })
+    });
+    blocks.collect()
+}
+
+/// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable.
+pub(super) fn with_mutable_values(code: &str) -> Cow<'_, str> {
+    static LITERAL: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"(?s)(\{%-?\s*set\s+\w+\s*=\s*)([\[{].*?)(\s*-?%\})").ok());
+    LITERAL.as_ref().map_or(Cow::Borrowed(code), |pattern| pattern.replace_all(code, "${1}__mutable(${2})${3}"))
+}

@@ -1,0 +1,92 @@
+//! Turns a project of dbt into a workspace, without dbt and without a warehouse.
+//!
+//! ```text
+//! project, properties   files → resources with their settings
+//! jinja                 a template → the SQL of the warehouse
+//! sql                   this SQL → Runi's SQL, with the types of its columns
+//! build, tables, tests  resources → contracts and queries, each after those that it reads
+//! workspace, examples   → files, which the compiler checks
+//! ```
+//!
+//! Whatever is left out, or means something else afterwards, is a [`Finding`].
+
+mod build;
+mod examples;
+mod files;
+mod jinja;
+mod project;
+mod properties;
+mod report;
+mod sql;
+mod tables;
+mod tests;
+mod workspace;
+
+pub use report::{Effect, Finding, Import, Item, Kind};
+
+use crate::ImportError;
+use serde::Serialize;
+use std::path::Path;
+
+pub const PROJECT_FILE: &str = "dbt_project.yml";
+
+/// The name of the format in errors.
+const FORMAT: &str = "dbt";
+
+/// The stack of the import, in bytes. Macros, queries and chains of models are walked by recursion.
+const STACK: usize = 512 * 1024 * 1024;
+
+/// The warehouse for which the SQL of a project is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Dialect {
+    DuckDb,
+    Postgres,
+    Snowflake,
+    BigQuery,
+}
+
+impl Dialect {
+    pub const ALL: [Self; 4] = [Self::DuckDb, Self::Postgres, Self::Snowflake, Self::BigQuery];
+
+    /// The name of its adapter in dbt.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::DuckDb => "duckdb",
+            Self::Postgres => "postgres",
+            Self::Snowflake => "snowflake",
+            Self::BigQuery => "bigquery",
+        }
+    }
+
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|dialect| dialect.name() == name)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// Without it, the profile in the directory of the project decides.
+    pub dialect: Option<Dialect>,
+    /// Names and values in YAML. They replace the variables of the project.
+    pub variables: Vec<(String, String)>,
+}
+
+/// Reads the project in `directory`, and nothing outside of it. Writes nothing.
+///
+/// # Errors
+/// `dbt_project.yml` cannot be read. Problems in other files are findings.
+pub fn import(directory: &Path, options: &Options) -> Result<Import, ImportError> {
+    let work = || {
+        let mut findings = report::Findings::default();
+        let project = project::Project::load(directory, options, &mut findings)?;
+        workspace::write(build::Builder::run(&project, findings))
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work);
+        let thread = thread.map_err(|error| ImportError::unreadable(FORMAT, format!("cannot start a thread: {error}"), None))?;
+        thread.join().unwrap_or_else(|_| Err(ImportError::unreadable(FORMAT, "the import failed", None)))
+    })
+}

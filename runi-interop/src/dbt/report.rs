@@ -1,0 +1,159 @@
+//! The result of an import: files, what they contain, and what they lack.
+
+use super::Dialect;
+use crate::text::one_line;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Import {
+    pub dialect: Dialect,
+    pub imported: Vec<Item>,
+    /// Sorted by effect, file and line.
+    pub findings: Vec<Finding>,
+    /// The texts of the workspace, by path.
+    #[serde(skip)]
+    pub files: BTreeMap<String, String>,
+}
+
+impl Import {
+    /// Such as `5 models, 1 seed`.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let mut counts = BTreeMap::<Kind, usize>::new();
+        for item in &self.imported {
+            *counts.entry(item.kind).or_default() += 1;
+        }
+        let parts: Vec<String> = counts.iter().map(|(kind, n)| format!("{n} {kind}{}", if *n == 1 { "" } else { "s" })).collect();
+        if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Item {
+    pub kind: Kind,
+    /// Its name in dbt.
+    pub name: String,
+    /// The file of the workspace that has it now.
+    pub path: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    Model,
+    Seed,
+    Source,
+    Snapshot,
+    Test,
+    UnitTest,
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Model => "model",
+            Self::Seed => "seed",
+            Self::Source => "source",
+            Self::Snapshot => "snapshot",
+            Self::Test => "test",
+            Self::UnitTest => "unit test",
+        })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Finding {
+    pub effect: Effect,
+    /// Relative to the project.
+    pub file: String,
+    /// From 1.
+    pub line: u32,
+    /// Such as ``model `orders` ``.
+    pub subject: String,
+    pub reason: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    /// A setting or a description that a workspace cannot have.
+    Ignored,
+    /// It is in the workspace, and may behave differently.
+    Changed,
+    /// The workspace lacks rows or checks of the project.
+    NotImported,
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ignored => "ignored",
+            Self::Changed => "changed",
+            Self::NotImported => "not imported",
+        })
+    }
+}
+
+/// A line of a file of the project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) file: String,
+    pub(super) line: u32,
+}
+
+impl Place {
+    pub(super) fn new(file: &str, line: u32) -> Self {
+        Self { file: file.to_owned(), line: line.max(1) }
+    }
+
+    pub(super) fn below(&self, lines: usize) -> Self {
+        Self::new(&self.file, self.line.saturating_add(u32::try_from(lines).unwrap_or(0)))
+    }
+}
+
+/// Why something cannot be imported.
+#[derive(Debug, Clone)]
+pub(super) struct Refusal {
+    pub(super) place: Place,
+    pub(super) reason: String,
+}
+
+impl Refusal {
+    pub(super) fn new(place: &Place, reason: impl Into<String>) -> Self {
+        Self { place: place.clone(), reason: reason.into() }
+    }
+}
+
+/// Each finding is kept once, however many models share its setting.
+#[derive(Debug, Default)]
+pub(super) struct Findings(pub(super) BTreeSet<Finding>);
+
+impl Findings {
+    pub(super) fn add(&mut self, effect: Effect, place: &Place, subject: &str, reason: &str) {
+        let short = |text: &str| one_line(text).chars().take(500).collect();
+        self.0.insert(Finding { effect, file: one_line(&place.file), line: place.line, subject: short(subject), reason: short(reason) });
+    }
+
+    pub(super) fn refuse(&mut self, subject: &str, refusal: &Refusal) {
+        self.add(Effect::NotImported, &refusal.place, subject, &refusal.reason);
+    }
+
+    /// Reports a key of a file that the import does not use.
+    pub(super) fn ignore(&mut self, place: &Place, key: &str) {
+        let reason = match key {
+            "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end" | "sql_header" => {
+                return self.add(Effect::Changed, place, &format!("`{key}`"), "Runi does not run these statements");
+            }
+            "schema" | "database" | "alias" | "target_schema" | "target_database" => {
+                "all outputs are in `out/`, under the name of their model"
+            }
+            "freshness" | "loaded_at_field" => "add `@freshness` to the contract if a run should fail with old rows",
+            "tags" => "write a label such as `@nightly` above the scenario",
+            "constraints" => "add the rules to the contract",
+            _ => "the import does not translate it",
+        };
+        self.add(Effect::Ignored, place, &format!("`{key}`"), reason);
+    }
+}

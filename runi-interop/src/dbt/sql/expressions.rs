@@ -1,0 +1,267 @@
+//! Rewrites operators and casts, from the inside out.
+
+use super::layout::literal;
+use super::queries::Translator;
+use super::types::data_type;
+use super::{MAX_BYTES, Remark, columns, too_large};
+use crate::dbt::Dialect;
+use runi_model::schema::Schema;
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use sqlparser::ast::{BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, VisitMut, VisitorMut};
+use std::ops::ControlFlow;
+
+/// How often one query may ask the engine for a type.
+const MAX_QUESTIONS: usize = 1000;
+
+/// What the expressions of a `select` can read.
+#[derive(Debug, Default)]
+pub(super) struct Scope {
+    pub(super) tables: Vec<(String, Schema)>,
+    /// Whether the columns of another table are unknown.
+    pub(super) is_incomplete: bool,
+    /// The selected columns so far. DuckDB and Snowflake let later ones use them.
+    pub(super) aliases: Vec<(String, Expr)>,
+}
+
+/// SQL that is printed as it is. It must not need brackets.
+pub(super) fn raw(sql: String) -> Expr {
+    Expr::value(Value::Placeholder(sql))
+}
+
+/// The expression, in brackets if an operator could tear it apart.
+pub(super) fn operand(expr: &Expr) -> String {
+    match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_) | Expr::Function(_) | Expr::Nested(_) | Expr::Cast { .. } => {
+            expr.to_string()
+        }
+        _ => format!("({expr})"),
+    }
+}
+
+pub(super) fn text_of(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Value(value) => match &value.value {
+            Value::SingleQuotedString(text) => Some(text),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+pub(super) fn is_float(ty: &DataType) -> bool {
+    matches!(ty, DataType::Float32 | DataType::Float64)
+}
+
+impl Translator<'_> {
+    /// Rewrites all expressions in a part of a query.
+    pub(super) fn rewrite(&mut self, part: &mut impl VisitMut, scope: &Scope) -> Result<(), Remark> {
+        part.visit(&mut Rewriter { dialect: self.dialect, translator: self, scope, depth: 0 }).break_value().map_or(Ok(()), Err)
+    }
+
+    /// In Runi, as in PostgreSQL and Snowflake, null is the greatest value.
+    pub(super) fn place_nulls(&self, keys: &mut [OrderByExpr]) {
+        for options in keys.iter_mut().map(|key| &mut key.options).filter(|options| options.nulls_first.is_none()) {
+            options.nulls_first = match (self.dialect, options.asc) {
+                (Dialect::DuckDb | Dialect::BigQuery, Some(false)) => Some(false),
+                (Dialect::BigQuery, _) => Some(true),
+                _ => None,
+            };
+        }
+    }
+}
+
+pub(super) struct Rewriter<'r, 't> {
+    pub(super) dialect: Dialect,
+    pub(super) translator: &'r mut Translator<'t>,
+    scope: &'r Scope,
+    /// The number of sub-queries around the visited part. They are translated with their own scope.
+    depth: usize,
+}
+
+impl VisitorMut for Rewriter<'_, '_> {
+    type Break = Remark;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Remark> {
+        self.depth += 1;
+        if self.depth == 1 {
+            self.translator.query(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Remark> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Remark> {
+        match if self.depth == 0 { self.expression(expr) } else { Ok(None) } {
+            Err(remark) => return ControlFlow::Break(remark),
+            Ok(Some(sql)) if sql.len() > MAX_BYTES => return ControlFlow::Break(too_large()),
+            Ok(Some(sql)) => *expr = raw(sql),
+            Ok(None) => {}
+        }
+        if self.translator.questions > MAX_QUESTIONS { ControlFlow::Break(too_large()) } else { ControlFlow::Continue(()) }
+    }
+}
+
+impl Rewriter<'_, '_> {
+    pub(super) fn remark(&mut self, near: &str, reason: impl Into<String>) {
+        self.translator.remarks.push(Remark::new(near, reason));
+    }
+
+    pub(super) fn unverified(&mut self, near: &str) {
+        self.remark(near, format!("`{near}` is kept as it is, and may have other results than in {}", self.dialect.name()));
+    }
+
+    /// The type of a translated expression, or `Unknown`.
+    pub(super) fn type_of(&mut self, expr: &Expr) -> DataType {
+        let sql = expr.to_string();
+        if sql.parse::<i64>().is_ok() {
+            return DataType::Int64;
+        }
+        if let Some(column) = self.scope.tables.iter().find_map(|(_, schema)| schema.get(&sql)) {
+            return column.ty.clone();
+        }
+        self.translator.questions += 1;
+        let tables: Vec<String> = self.scope.tables.iter().map(|(name, _)| quote_name(name)).collect();
+        let from = if tables.is_empty() { String::new() } else { format!(" from {}", tables.join(" cross join ")) };
+        let mut views = self.translator.views();
+        views.retain(|(view, _)| self.scope.tables.iter().all(|(name, _)| name != view));
+        views.extend(self.scope.tables.iter().cloned());
+        let schema = columns(&format!("select {sql} as x{from}"), &views).ok();
+        schema.and_then(|schema| schema.columns.into_iter().next()).map_or(DataType::Unknown, |column| column.ty)
+    }
+
+    /// The SQL that replaces an expression whose parts are translated.
+    fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, Remark> {
+        match expr {
+            Expr::Identifier(name) => {
+                let is_column = self.scope.is_incomplete || self.scope.tables.iter().any(|(_, schema)| schema.get(&name.value).is_some());
+                let alias = self.scope.aliases.iter().find(|(alias, _)| *alias == name.value && !is_column);
+                return Ok(alias.map(|(_, expr)| operand(expr)));
+            }
+            Expr::Value(_) => return Ok(text_of(expr).filter(|text| text.contains(|c: char| c == '\'' || c.is_control())).map(literal)),
+            Expr::BinaryOp { left, op, right } => return Ok(self.operator(left, op, right)),
+            Expr::Cast { kind, expr, data_type, format: None, .. } => {
+                return self.cast(matches!(kind, CastKind::TryCast | CastKind::SafeCast), expr, &data_type.to_string()).map(Some);
+            }
+            Expr::Function(function) => return self.function(function),
+            Expr::Extract { field, expr, .. } => return self.extract(&field.to_string(), expr).map(Some),
+            Expr::Interval(interval) => {
+                if let (Some(unit), None) = (&interval.leading_field, &interval.last_field) {
+                    return super::dates::interval(&interval.value, &unit.to_string()).map(Some);
+                }
+            }
+            Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+                let is_literal = matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake) && escape_char.is_none();
+                if let Some(text) = text_of(pattern).filter(|text| is_literal && text.contains('\\')) {
+                    **pattern = raw(literal(&text.replace('\\', "\\\\")));
+                }
+            }
+            Expr::Substring { substring_from: Some(start), .. } if start.to_string().starts_with(['-', '0']) => self.unverified("substr"),
+            Expr::Trim { expr, trim_characters: Some(characters), .. } => {
+                return Ok(characters.first().map(|characters| format!("btrim({expr}, {characters})")));
+            }
+            Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.unverified("["),
+            Expr::AtTimeZone { .. } => self.unverified("at time zone"),
+            Expr::RLike { .. } => self.unverified("rlike"),
+            Expr::Cast { .. } => self.unverified("format"),
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    fn operator(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
+        use BinaryOperator as Op;
+        match op {
+            Op::Divide => return self.divide(left, &operand(right), right),
+            Op::DuckIntegerDivide => return Some(format!("({left} / {right})")),
+            // The warehouse turns the date into a timestamp, and Runi would drop the hours.
+            Op::Plus | Op::Minus if self.dialect != Dialect::Snowflake && right.to_string().to_lowercase().contains("interval") => {
+                let is_date = self.type_of(left) == DataType::Date && self.type_of(right) == DataType::Interval;
+                return is_date.then(|| format!("(cast({left} as timestamp) {op} {right})"));
+            }
+            Op::Plus | Op::Minus | Op::Multiply | Op::Modulo | Op::StringConcat | Op::And | Op::Or => {}
+            Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
+            Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
+            other => self.unverified(&other.to_string()),
+        }
+        None
+    }
+
+    /// Divides by `by`, which has the type of `divisor`. Returns `None` if `/` means the same in Runi.
+    pub(super) fn divide(&mut self, dividend: &Expr, by: &str, divisor: &Expr) -> Option<String> {
+        let (left, right) = (self.type_of(dividend), self.type_of(divisor));
+        let as_float = Some(format!("(cast({dividend} as float64) / {by})"));
+        // A quotient of decimals has only four digits more than its dividend.
+        let exact = format!("cast({dividend} as decimal(38, 12)) / {by}");
+        let are_whole = left.is_integer() && right.is_integer();
+        match self.dialect {
+            _ if is_float(&left) || is_float(&right) || left == DataType::Interval => None,
+            Dialect::DuckDb => as_float,
+            Dialect::BigQuery if are_whole => as_float,
+            Dialect::Postgres if are_whole => {
+                self.remark("/", "`/` drops the remainder of whole numbers; PostgreSQL keeps it if one of them is a sum of `bigint`");
+                None
+            }
+            _ if !left.is_numeric() || !right.is_numeric() => {
+                self.remark("/", "the types around `/` are not known, so it divides floats");
+                as_float
+            }
+            Dialect::Postgres => {
+                self.remark("/", "a quotient of decimals has 16 digits after the point, and PostgreSQL can have more");
+                Some(format!("({exact})"))
+            }
+            Dialect::BigQuery => Some(format!("round({exact}, 9)")),
+            Dialect::Snowflake => {
+                let scale = if let DataType::Decimal { scale, .. } = left { scale } else { 0 };
+                Some(format!("round({exact}, {})", scale.max((scale + 6).min(12))))
+            }
+        }
+    }
+
+    pub(super) fn cast(&mut self, may_fail: bool, expr: &Expr, name: &str) -> Result<String, Remark> {
+        let name = name.to_lowercase();
+        let to = data_type(&name, self.dialect).ok_or_else(|| Remark::new(&name, format!("the import does not know the type `{name}`")))?;
+        let cast = if may_fail { "try_cast" } else { "cast" };
+        let mut value = if let Expr::Nested(inner) = expr { inner.to_string() } else { expr.to_string() };
+        match &to {
+            // Runi cuts the fraction off, and the warehouses round.
+            DataType::Int64 => {
+                let from = self.type_of(expr);
+                if is_float(&from) && matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) {
+                    // Both round a half to the even number.
+                    value = format!("case when abs({0} % 1) = 0.5 then 2 * round({0} / 2) else round({value}) end", operand(expr));
+                } else if from.is_numeric() && !from.is_integer() {
+                    value = format!("round({value})");
+                } else if from == DataType::Unknown {
+                    self.remark(&name, "a cast to a whole number cuts the fraction off; the warehouse rounds");
+                }
+            }
+            DataType::String => match self.type_of(expr) {
+                DataType::Timestamp { zone: None, .. } if matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) => {
+                    return Ok(format!("rtrim(rtrim(to_char({value}, '%Y-%m-%d %H:%M:%S%.6f'), '0'), '.')"));
+                }
+                from @ (DataType::Timestamp { .. } | DataType::Float32 | DataType::Float64) => {
+                    self.remark(
+                        &name,
+                        format!("the text of a `{from}` can differ from that in {}, and so can its hash", self.dialect.name()),
+                    );
+                }
+                _ if name.contains('(') && self.dialect == Dialect::Postgres => self.remark(&name, "the cast does not shorten the text"),
+                _ => {}
+            },
+            DataType::Decimal { .. } if self.dialect == Dialect::Postgres && !name.contains('(') => {
+                self.remark(&name, "`numeric` without digits becomes `decimal(38, 9)`");
+            }
+            DataType::Timestamp { zone: Some(_), .. } => {
+                return Ok(format!("arrow_{cast}({value}, 'Timestamp(Microsecond, Some(\"UTC\"))')"));
+            }
+            _ => {}
+        }
+        Ok(format!("{cast}({value} as {to})"))
+    }
+}

@@ -1,0 +1,126 @@
+//! Rewrites calls of functions.
+
+use super::Remark;
+use super::expressions::{Rewriter, is_float, operand, raw};
+use crate::dbt::Dialect;
+use runi_model::types::DataType;
+use sqlparser::ast::{
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident, ObjectName, WindowType,
+};
+
+/// The functions that mean the same in Runi and in each warehouse that has them, unless they are rewritten.
+const SAME: &str = "abs any_value avg bool_and bool_or btrim char_length chr coalesce concat concat_ws contains corr count cume_dist \
+    current_date dense_rank ends_with exp first_value greatest lag last_value lead least left length ln log10 lower lpad ltrim make_date \
+    max md5 median min now nth_value ntile nullif nvl2 percent_rank rank repeat replace reverse right round row_number rpad rtrim \
+    split_part sqrt starts_with stddev stddev_pop stddev_samp string_agg strpos sum translate upper var_pop var_samp";
+
+/// Other names of Runi's functions.
+const ALIASES: [(&str, &str); 13] = [
+    ("ifnull", "coalesce"),
+    ("nvl", "coalesce"),
+    ("len", "length"),
+    ("startswith", "starts_with"),
+    ("endswith", "ends_with"),
+    ("logical_or", "bool_or"),
+    ("logical_and", "bool_and"),
+    ("boolor_agg", "bool_or"),
+    ("booland_agg", "bool_and"),
+    ("variance", "var_samp"),
+    ("listagg", "string_agg"),
+    ("date_from_parts", "make_date"),
+    ("mean", "avg"),
+];
+
+impl Rewriter<'_, '_> {
+    pub(super) fn function(&mut self, function: &mut Function) -> Result<Option<String>, Remark> {
+        let written = function.name.to_string();
+        let mut name = ALIASES.iter().find(|(alias, _)| *alias == written).map_or(written.as_str(), |(_, name)| name);
+        self.translator.place_nulls(&mut function.within_group);
+        if let Some(WindowType::WindowSpec(window)) = &mut function.over {
+            self.translator.place_nulls(&mut window.order_by);
+            if self.dialect == Dialect::Snowflake && window.window_frame.is_none() && matches!(name, "last_value" | "nth_value") {
+                self.remark(name, format!("without a frame, `{name}` stops at the current row; Snowflake reads the whole partition"));
+            }
+        }
+        let mut args = Vec::new();
+        if let FunctionArguments::List(list) = &mut function.args {
+            for clause in &mut list.clauses {
+                if let FunctionArgumentClause::OrderBy(keys) = clause {
+                    self.translator.place_nulls(keys);
+                }
+            }
+            if name == "string_agg" && !function.within_group.is_empty() {
+                list.clauses.push(FunctionArgumentClause::OrderBy(std::mem::take(&mut function.within_group)));
+            }
+            if name == "string_agg" && list.args.len() == 1 {
+                let separator = if self.dialect == Dialect::Snowflake { "''" } else { "','" };
+                list.args.push(FunctionArg::Unnamed(FunctionArgExpr::Expr(raw(separator.to_owned()))));
+            }
+            for arg in &mut list.args {
+                if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg {
+                    name = self.aggregate(name, expr);
+                    args.push(expr.clone());
+                }
+            }
+        }
+        if let Some(sql) = self.scalar(name, &args)? {
+            return Ok(Some(sql));
+        }
+        if !SAME.split(' ').any(|same| same == name) || written == "listagg" && self.dialect == Dialect::Snowflake {
+            self.unverified(&written);
+        }
+        function.name = ObjectName::from(vec![Ident::new(name)]);
+        Ok(None)
+    }
+
+    /// Changes the argument of an aggregate, so that its window and its filter stay. Returns the name of the aggregate.
+    fn aggregate<'n>(&mut self, name: &'n str, arg: &mut Expr) -> &'n str {
+        match name {
+            "count_if" | "countif" => {
+                *arg = raw(format!("case when {arg} then 1 end"));
+                return "count";
+            }
+            "avg" | "median" => {
+                let ty = self.type_of(arg);
+                let is_exact = matches!(ty, DataType::Decimal { .. });
+                if self.dialect != Dialect::DuckDb && (is_exact || ty.is_integer() && self.dialect != Dialect::BigQuery) {
+                    self.remark(name, format!("`{name}` returns a float, and the warehouse a decimal; the last digits can differ"));
+                }
+                if is_exact || name == "median" && ty.is_integer() || name == "avg" && ty == DataType::Unknown {
+                    *arg = raw(format!("cast({arg} as float64)"));
+                }
+            }
+            _ => {}
+        }
+        name
+    }
+
+    fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, Remark> {
+        let passes_null = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery);
+        let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
+        Ok(Some(match (name, args) {
+            ("iff" | "if", [condition, yes, no]) => format!("case when {condition} then {yes} else {no} end"),
+            ("zeroifnull", [value]) => format!("coalesce({value}, 0)"),
+            ("nullifzero", [value]) => format!("nullif({value}, 0)"),
+            ("mod", [_, _]) => format!("({})", joined(" % ")),
+            ("div", [_, _]) if self.dialect == Dialect::BigQuery => format!("({})", joined(" / ")),
+            ("sign", [value]) => format!("cast(signum({value}) as int64)"),
+            ("pow" | "power", [base, exponent]) if is_float(&self.type_of(base)) => format!("power({base}, {exponent})"),
+            ("pow" | "power", [base, exponent]) => format!("power(cast({base} as float64), {exponent})"),
+            ("safe_divide" | "div0", [dividend, divisor]) => {
+                let by = format!("nullif({divisor}, 0)");
+                let quotient = self.divide(dividend, &by, divisor).unwrap_or_else(|| format!("({} / {by})", operand(dividend)));
+                if name == "div0" { format!("case when {} = 0 then 0 else {quotient} end", operand(divisor)) } else { quotient }
+            }
+            ("concat", _) if passes_null => format!("({})", joined(" || ")),
+            ("greatest" | "least" | "concat_ws", _) if passes_null => {
+                format!("case when {} is not null then {name}({}) end", joined(" is not null and "), joined(", "))
+            }
+            ("dbt_md5", [text]) => format!("md5({text})"),
+            // `md5` of BigQuery returns bytes, and Runi's returns what `to_hex` makes of them.
+            ("to_hex", [hash]) if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") => hash.to_string(),
+            ("dbt_numbers", [last]) => format!("unnest(range(1, {} + 1))", operand(last)),
+            _ => return self.date_function(name, args),
+        }))
+    }
+}

@@ -1,0 +1,116 @@
+//! The tokens of a query: their case and quotes before the translation, and the author's lines and comments after it.
+
+use super::Remark;
+use crate::dbt::Dialect;
+use crate::names::is_ascii_name;
+use crate::text::one_line;
+use similar::{Algorithm, DiffTag, capture_diff_slices};
+use sqlparser::dialect::GenericDialect;
+use sqlparser::keywords::ALL_KEYWORDS;
+use sqlparser::parser::ParserError;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
+
+/// Whether a name can be written without quotes wherever it stands.
+pub(super) fn is_plain(name: &str) -> bool {
+    is_ascii_name(name) && name == name.to_lowercase() && !ALL_KEYWORDS.contains(&name.to_uppercase().as_str())
+}
+
+/// A text as SQL on one line. A second line could be read as a tag of the scenario.
+pub(in crate::dbt) fn literal(text: &str) -> String {
+    let escape = |c: char| match c {
+        '\'' => "''".to_owned(),
+        c if c.is_control() => format!("' || chr({}) || '", u32::from(c)),
+        c => c.to_string(),
+    };
+    let quoted = format!("'{}'", text.chars().map(escape).collect::<String>());
+    if text.contains(char::is_control) { format!("({quoted})") } else { quoted }
+}
+
+/// Runi's names are case-sensitive, so all names whose case the warehouse ignores become lower case.
+pub(super) fn tokens(sql: &str, grammar: &dyn sqlparser::dialect::Dialect, dialect: Dialect) -> Result<Vec<TokenWithSpan>, ParserError> {
+    let mut tokens = Tokenizer::new(grammar, sql).tokenize_with_location()?;
+    for TokenWithSpan { token, .. } in &mut tokens {
+        match token {
+            Token::Word(word) if word.quote_style.is_none() => word.value = word.value.to_lowercase(),
+            Token::Word(word) => {
+                if word.value.contains(|c: char| c.is_control() || c == '"' || c == '\\') {
+                    return Err(ParserError::ParserError("a name contains a quote, a backslash or a line break".to_owned()));
+                }
+                if dialect != Dialect::Postgres && (dialect != Dialect::Snowflake || word.value == word.value.to_uppercase()) {
+                    word.value = word.value.to_lowercase();
+                }
+                word.quote_style = (!is_plain(&word.value)).then_some('"');
+            }
+            Token::DoubleQuotedString(text)
+            | Token::SingleQuotedRawStringLiteral(text)
+            | Token::DoubleQuotedRawStringLiteral(text)
+            | Token::EscapedStringLiteral(text) => *token = Token::SingleQuotedString(std::mem::take(text)),
+            _ => {}
+        }
+    }
+    Ok(tokens)
+}
+
+/// The texts of the tokens, and the white space and comments before each one and after the last one.
+fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<String>) {
+    let (mut texts, mut gaps, mut gap) = (Vec::new(), Vec::new(), String::new());
+    for token in tokens {
+        match token {
+            Token::Whitespace(Whitespace::SingleLineComment { comment, .. } | Whitespace::MultiLineComment(comment)) => {
+                let indent = if gap.is_empty() { " ".to_owned() } else { gap.rsplit('\n').next().unwrap_or_default().to_owned() };
+                gap.truncate(gap.trim_end_matches(' ').len());
+                for line in comment.lines().map(|line| one_line(line.trim_start_matches('-'))).filter(|line| !line.is_empty()) {
+                    gap += &format!("{indent}-- {line}\n");
+                }
+                gap.push('\n');
+            }
+            Token::Whitespace(Whitespace::Newline) => gap.push('\n'),
+            Token::Whitespace(Whitespace::Tab) => gap.push_str("    "),
+            Token::Whitespace(Whitespace::Space) => gap.push(' '),
+            _ => {
+                let is_word = matches!(token, Token::Word(word) if word.quote_style.is_none());
+                texts.push(if is_word { token.to_string().to_lowercase() } else { token.to_string() });
+                gaps.push(std::mem::take(&mut gap));
+            }
+        }
+    }
+    gaps.push(gap);
+    (texts, gaps)
+}
+
+/// Writes exactly the tokens of `printed`, with the line breaks and comments of the `original`.
+pub(super) fn arrange(original: &[TokenWithSpan], printed: &str) -> Result<String, Remark> {
+    let tokens = Tokenizer::new(&GenericDialect {}, printed).with_unescape(false).tokenize();
+    let (new, spaces) = split(tokens.map_err(|error| Remark::new("", error.message))?.iter());
+    // In a feature, these would begin a tag, a comment or a parameter.
+    if let Some(odd) = new.iter().find(|text| text.starts_with(['@', '#', '$']) || text.contains(char::is_control)) {
+        return Err(Remark::new(odd, format!("Runi's SQL does not have `{odd}`")));
+    }
+    let (old, mut gaps) = split(original.iter().map(|token| &token.token));
+    let mut take = |at: usize| gaps.get_mut(at).filter(|gap| gap.contains('\n')).map(std::mem::take).unwrap_or_default();
+    let (mut sql, mut waiting) = (String::new(), String::new());
+    for change in capture_diff_slices(Algorithm::Myers, &old, &new) {
+        let (tag, removed, added) = change.as_tag_tuple();
+        match tag {
+            DiffTag::Equal => {}
+            // `cast(` belongs on the line of its operand.
+            DiffTag::Insert if new.get(added.clone()).and_then(<[String]>::last).is_some_and(|last| last == "(") => {
+                waiting += &take(removed.start)
+            }
+            DiffTag::Insert => {}
+            DiffTag::Delete | DiffTag::Replace => removed.clone().for_each(|at| waiting += &take(at)),
+        }
+        for (offset, at) in added.enumerate() {
+            if tag == DiffTag::Equal {
+                waiting += &take(removed.start + offset);
+            }
+            sql += if waiting.is_empty() { spaces.get(at).map_or(" ", String::as_str) } else { &waiting };
+            sql += new.get(at).map_or("", String::as_str);
+            waiting.clear();
+        }
+    }
+    sql += &(waiting + &take(old.len()));
+    let lines: Vec<&str> = sql.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
+    let indent = lines.iter().map(|line| line.len() - line.trim_start_matches(' ').len()).min().unwrap_or(0);
+    Ok(lines.iter().map(|line| line.get(indent..).unwrap_or(line)).collect::<Vec<_>>().join("\n"))
+}

@@ -1,0 +1,96 @@
+//! Translates a query of a warehouse to Runi's SQL.
+//!
+//! The same text often has another result: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. So the translation asks the engine for the
+//! types of operands, and writes what has the same meaning. Where it is not sure, it leaves a [`Remark`].
+
+mod dates;
+mod expressions;
+mod functions;
+mod layout;
+mod queries;
+mod types;
+
+pub(super) use layout::literal;
+pub(super) use types::data_type;
+
+use super::Dialect;
+use runi_engine::sql::DataFusionEngine;
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
+use sqlparser::ast::Statement;
+use sqlparser::dialect::{BigQueryDialect, DuckDbDialect, PostgreSqlDialect, SnowflakeDialect};
+use sqlparser::parser::{Parser, ParserError};
+use std::collections::BTreeMap;
+
+/// The longest query, in bytes.
+const MAX_BYTES: usize = 256 * 1024;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Remark {
+    /// A part of the query, by which its line can be found.
+    pub(super) near: String,
+    pub(super) reason: String,
+}
+
+impl Remark {
+    fn new(near: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { near: near.into(), reason: reason.into() }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Translation {
+    pub(super) sql: String,
+    pub(super) schema: Schema,
+    /// The ids of the resources that it reads, and their names in `sql`.
+    pub(super) inputs: BTreeMap<String, String>,
+    pub(super) remarks: Vec<Remark>,
+}
+
+/// `relations` are the columns of the resources that the query may read, by id.
+pub(super) fn translate(sql: &str, dialect: Dialect, relations: &BTreeMap<String, Schema>) -> Result<Translation, Remark> {
+    if sql.len() > MAX_BYTES {
+        return Err(too_large());
+    }
+    let grammar: &dyn sqlparser::dialect::Dialect = match dialect {
+        Dialect::DuckDb => &DuckDbDialect {},
+        Dialect::Postgres => &PostgreSqlDialect {},
+        Dialect::Snowflake => &SnowflakeDialect {},
+        Dialect::BigQuery => &BigQueryDialect {},
+    };
+    let invalid = |error: ParserError| {
+        let message = error.to_string().replace("sql parser error: ", "");
+        let (message, position) = message.rsplit_once(" at Line: ").unwrap_or((&message, ""));
+        let line = position.split(',').next().and_then(|line| line.parse::<usize>().ok()?.checked_sub(1));
+        let near = line.and_then(|line| sql.lines().nth(line)).unwrap_or_default().trim();
+        Remark::new(near, format!("the SQL cannot be read as that of {}: {message}", dialect.name()))
+    };
+    let tokens = layout::tokens(sql, grammar, dialect).map_err(invalid)?;
+    let mut statements = Parser::new(grammar).with_tokens_with_locations(tokens.clone()).parse_statements().map_err(invalid)?;
+    let [Statement::Query(query)] = statements.as_mut_slice() else { return Err(Remark::new("", "it is not a single `select`")) };
+    let mut translator = queries::Translator::new(dialect, relations, query);
+    translator.query(query)?;
+    let sql = layout::arrange(&tokens, &query.to_string())?;
+    let schema = columns(&sql, &translator.views()).map_err(|error| {
+        let near = match &error.kind {
+            SqlErrorKind::UnknownColumn { name, .. } | SqlErrorKind::UnknownFunction { name, .. } => name.rsplit('.').next(),
+            _ => error.range.clone().and_then(|range| sql.get(range)).and_then(|part| part.lines().next()),
+        };
+        let help = error.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+        Remark::new(near.unwrap_or_default(), format!("Runi's SQL refuses it: {}{help}", error.message))
+    })?;
+    Ok(Translation { sql, schema, inputs: translator.inputs, remarks: translator.remarks })
+}
+
+fn too_large() -> Remark {
+    Remark::new("", "the query is too large to be translated; split the model")
+}
+
+fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError>> {
+    let typed = DataFusionEngine::shared().query(sql, views, &Vec::new()).map_err(|errors| {
+        let unknown = || SqlError { kind: SqlErrorKind::Other, message: "it is invalid".to_owned(), range: None, help: None };
+        Box::new(errors.into_iter().next().unwrap_or_else(unknown))
+    })?;
+    let columns = typed.columns.into_iter().map(|column| Column { name: column.name, ty: column.ty, nullable: column.nullable });
+    Ok(Schema { columns: columns.collect() })
+}
