@@ -93,6 +93,8 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
         ("macros/m.sql", macros),
         ("models/deep.sql", "select\n{{ again(1) }}"),
         ("models/wide.sql", "select 1 as a {{ wide(30) }}"),
+        ("models/itself.sql", "{% set ns = namespace() %}{% for i in range(99) %}{% set ns.x = ns %}{% endfor %}{{ ns }}"),
+        ("models/chain.sql", &format!("select {}1 as a", "1+".repeat(5000))),
         ("models/a.sql", "select *\nfrom {{ ref('b') }}"),
         ("models/b.sql", "select * from {{ ref('a') }}"),
         ("models/secret.sql", "select '{{ env_var(\"PATH\") }}' as a"),
@@ -114,6 +116,8 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
         &[
             ("p/models/deep.sql:2: not imported", "levels deep (in `again`, macros/m.sql:2)"),
             ("p/models/wide.sql:1: not imported", "too much work"),
+            ("p/models/itself.sql:1: not imported", "nested too deeply"),
+            ("p/models/chain.sql:1: not imported", "too large"),
             ("p/models/b.sql:1: not imported", "in a cycle with the model `a`"),
             ("p/models/a.sql:2: not imported", "needs the model `b`"),
             ("p/models/secret.sql:1: not imported", "does not read the environment"),

@@ -85,6 +85,7 @@ impl Built {
 pub(super) enum State {
     Started,
     Done,
+    Disabled,
 }
 
 pub(super) struct Builder<'p> {
@@ -122,7 +123,10 @@ impl<'p> Builder<'p> {
         let Some(resource) = self.project.resources.get(position).filter(|_| !self.states.contains_key(&position)) else { return };
         self.states.insert(position, State::Started);
         self.depth += 1;
-        match self.resource(position, resource) {
+        let built = self.resource(position, resource);
+        self.depth -= 1;
+        self.states.insert(position, if matches!(built, Ok(None)) { State::Disabled } else { State::Done });
+        match built {
             Ok(Some(mut built)) => {
                 self.add_rules(position, &mut built);
                 self.jinja.define(position, built.schema());
@@ -131,8 +135,6 @@ impl<'p> Builder<'p> {
             Ok(None) => self.findings.add(Effect::Ignored, &resource.place, &resource.subject(), "it is disabled"),
             Err(refusal) => self.findings.refuse(&resource.subject(), &refusal),
         }
-        self.depth -= 1;
-        self.states.insert(position, State::Done);
     }
 
     pub(super) fn changed(&mut self, resource: &Resource, place: &Place, reason: &str) {
@@ -173,10 +175,13 @@ impl<'p> Builder<'p> {
             Some(generic) => generic.code(config.remove("where")),
             None => resource.code.clone(),
         };
-        for (key, value) in self.jinja.render(position, &resource.place, &code).1.config {
+        let (_, effects) = self.jinja.render(position, &resource.place, &code);
+        for (key, value) in effects.config {
             set(&mut config, &key, value, resource.line_with(&key));
         }
-        if !self.is_enabled(position, &mut config)? {
+        let tests_disabled =
+            resource.kind == Kind::Test && effects.reads.iter().any(|read| self.states.get(read) == Some(&State::Disabled));
+        if tests_disabled || !self.is_enabled(position, &mut config)? {
             return Ok(None);
         }
         let mut built = match resource.kind {

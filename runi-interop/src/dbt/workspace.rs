@@ -10,6 +10,7 @@ use crate::text::one_line;
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_lang::workspace::{MemoryTree, Workspace};
+use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::name::{MANIFEST, slug};
 use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
@@ -113,7 +114,8 @@ impl Builder<'_> {
         let paths =
             self.all().flat_map(|(position, resource, _)| [(contract_path(resource), position), (feature_path(resource), position)]);
         let (owners, mut refused): (BTreeMap<String, usize>, _) = (paths.collect(), BTreeMap::new());
-        for error in report.diagnostics.iter().filter(|problem| problem.is_error()) {
+        // Data is not among the files.
+        for error in report.diagnostics.iter().filter(|problem| problem.is_error() && problem.code != MISSING_PATH.id) {
             let owner = owners.get(&*error.place.path).ok_or_else(|| failed(error.message.clone()))?;
             refused.entry(*owner).or_insert_with(|| format!("the compiler refuses it: {} ({})", error.message, error.code));
         }

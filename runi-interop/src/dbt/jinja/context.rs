@@ -209,8 +209,8 @@ impl Scope {
             Ok((returned.map_or(result, Ok), captured.state().fuel_levels()))
         });
         result.map_err(|failure| {
-            if !found.file.is_empty() {
-                let place = format!("`{name}`, {}:{}", found.file, found.line + failure.line().unwrap_or(1));
+            if let Some(line) = failure.line().filter(|_| !found.file.is_empty()) {
+                let place = format!("`{name}`, {}:{}", found.file, found.line + line);
                 lock(&self.session.run).failed_in.get_or_insert(place);
             }
             // A new error gets the line of the call.

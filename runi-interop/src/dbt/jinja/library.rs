@@ -1,7 +1,7 @@
 //! The macros, documentation blocks and variables of a project and its packages.
 
 use crate::dbt::Dialect;
-use regex::Regex;
+use regex::{Captures, Regex};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -107,8 +107,14 @@ pub(in crate::dbt) fn blocks(code: &str) -> Vec<Block<'_>> {
     blocks.collect()
 }
 
-/// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable.
+/// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable. A namespace gets copies, because it
+/// could otherwise contain itself.
 pub(super) fn with_mutable_values(code: &str) -> Cow<'_, str> {
-    static LITERAL: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"(?s)(\{%-?\s*set\s+\w+\s*=\s*)([\[{].*?)(\s*-?%\})").ok());
-    LITERAL.as_ref().map_or(Cow::Borrowed(code), |pattern| pattern.replace_all(code, "${1}__mutable(${2})${3}"))
+    static SET: LazyLock<Option<Regex>> =
+        LazyLock::new(|| Regex::new(r"(?s)(\{%[-+]?\s*set\b(?:[^=%.]*\.[^=%]*=|\s+\w+\s*=\s*([\[{])))(.*?)(\s*[-+]?%\})").ok());
+    let wrapped = |found: &Captures<'_>| {
+        let [start, open, value, end] = [1, 2, 3, 4].map(|group| found.get(group).map_or("", |part| part.as_str()));
+        format!("{} __mutable(({open}{value})){end}", start.strip_suffix(open).unwrap_or(start))
+    };
+    SET.as_ref().map_or(Cow::Borrowed(code), |pattern| pattern.replace_all(code, wrapped))
 }

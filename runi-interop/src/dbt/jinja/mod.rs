@@ -107,6 +107,10 @@ impl Jinja {
         let rendered = rendered.map_err(|error| {
             let reason = match (error.kind(), error.detail()) {
                 (ErrorKind::OutOfFuel, _) => "the template does too much work; it may be an endless loop".to_owned(),
+                (ErrorKind::UnknownMethod, Some(detail)) if detail.starts_with("undefined") => {
+                    format!("the macro `{}` is unknown; if a package has it, run `dbt deps`", detail.rsplit(' ').next().unwrap_or_default())
+                }
+                (ErrorKind::UndefinedError, _) => "a name or an attribute is unknown; dbt may have more than the import".to_owned(),
                 (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
                 (kind, Some(detail)) => format!("{kind}: {detail}"),
                 (kind, None) => kind.to_string(),

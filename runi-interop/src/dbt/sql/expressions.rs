@@ -39,6 +39,23 @@ pub(super) fn operand(expr: &Expr) -> String {
     }
 }
 
+/// The expression without the brackets around it, for places that need none.
+pub(super) fn bare(expr: &Expr) -> String {
+    let sql = match expr {
+        Expr::Nested(inner) => return bare(inner),
+        Expr::Value(_) => expr.to_string(),
+        _ => return expr.to_string(),
+    };
+    let inner = sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')'));
+    // In `(a) + (b)`, the first bracket does not belong to the last one.
+    let is_enclosed = |inner: &&str| !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, step).is_some();
+    inner.filter(is_enclosed).unwrap_or(&sql).to_owned()
+}
+
+fn step(depth: usize, c: char) -> Option<usize> {
+    (depth + usize::from(c == '(')).checked_sub(usize::from(c == ')'))
+}
+
 pub(super) fn text_of(expr: &Expr) -> Option<&str> {
     match expr {
         Expr::Value(value) => match &value.value {
@@ -51,6 +68,11 @@ pub(super) fn text_of(expr: &Expr) -> Option<&str> {
 
 pub(super) fn is_float(ty: &DataType) -> bool {
     matches!(ty, DataType::Float32 | DataType::Float64)
+}
+
+/// Rounds a float as DuckDB and PostgreSQL do in a cast: `2.5` becomes 2.
+pub(super) fn round_to_even(value: &Expr) -> String {
+    format!("case when abs({0} % 1) = 0.5 then 2 * round({0} / 2) else round({value}) end", operand(value))
 }
 
 impl Translator<'_> {
@@ -176,6 +198,10 @@ impl Rewriter<'_, '_> {
 
     fn operator(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
         use BinaryOperator as Op;
+        // The parser reads `a || b / c` as `(a || b) / c`, and the warehouses do not.
+        if let (Op::Divide, Expr::BinaryOp { left: text, op: Op::StringConcat, right: dividend }) = (op, left) {
+            return self.divide(dividend, &operand(right), right).map(|quotient| format!("({text} || {quotient})"));
+        }
         match op {
             Op::Divide => return self.divide(left, &operand(right), right),
             Op::DuckIntegerDivide => return Some(format!("({left} / {right})")),
@@ -227,14 +253,13 @@ impl Rewriter<'_, '_> {
         let name = name.to_lowercase();
         let to = data_type(&name, self.dialect).ok_or_else(|| Remark::new(&name, format!("the import does not know the type `{name}`")))?;
         let cast = if may_fail { "try_cast" } else { "cast" };
-        let mut value = if let Expr::Nested(inner) = expr { inner.to_string() } else { expr.to_string() };
+        let mut value = bare(expr);
         match &to {
             // Runi cuts the fraction off, and the warehouses round.
             DataType::Int64 => {
                 let from = self.type_of(expr);
                 if is_float(&from) && matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) {
-                    // Both round a half to the even number.
-                    value = format!("case when abs({0} % 1) = 0.5 then 2 * round({0} / 2) else round({value}) end", operand(expr));
+                    value = round_to_even(expr);
                 } else if from.is_numeric() && !from.is_integer() {
                     value = format!("round({value})");
                 } else if from == DataType::Unknown {

@@ -1,7 +1,7 @@
 //! Rewrites calls of functions.
 
 use super::Remark;
-use super::expressions::{Rewriter, is_float, operand, raw};
+use super::expressions::{Rewriter, is_float, operand, raw, round_to_even};
 use crate::dbt::Dialect;
 use runi_model::types::DataType;
 use sqlparser::ast::{
@@ -116,6 +116,7 @@ impl Rewriter<'_, '_> {
             ("greatest" | "least" | "concat_ws", _) if passes_null => {
                 format!("case when {} is not null then {name}({}) end", joined(" is not null and "), joined(", "))
             }
+            ("round", [value]) if self.dialect == Dialect::Postgres && is_float(&self.type_of(value)) => round_to_even(value),
             ("dbt_md5", [text]) => format!("md5({text})"),
             // `md5` of BigQuery returns bytes, and Runi's returns what `to_hex` makes of them.
             ("to_hex", [hash]) if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") => hash.to_string(),

@@ -4,11 +4,15 @@ use super::Remark;
 use crate::dbt::Dialect;
 use crate::names::is_ascii_name;
 use crate::text::one_line;
-use similar::{Algorithm, DiffTag, capture_diff_slices};
+use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::ParserError;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
+use std::collections::BTreeMap;
+
+/// The tokens after which an expression begins.
+const OPENERS: [&str; 13] = [",", "(", "select", "distinct", "where", "on", "by", "having", "and", "or", "when", "then", "else"];
 
 /// Whether a name can be written without quotes wherever it stands.
 pub(super) fn is_plain(name: &str) -> bool {
@@ -78,6 +82,16 @@ fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<Strin
     (texts, gaps)
 }
 
+/// Adds the number of open brackets to each comma and bracket, so that those of a new call are not taken for those of a list.
+fn with_depths(tokens: &[String]) -> Vec<(&str, isize)> {
+    let mut depth = 0;
+    let with_depth = tokens.iter().map(|token| {
+        depth += isize::from(token == "(") - isize::from(token == ")");
+        (token.as_str(), if matches!(token.as_str(), "(" | ")" | ",") { depth } else { 0 })
+    });
+    with_depth.collect()
+}
+
 /// Writes exactly the tokens of `printed`, with the line breaks and comments of the `original`.
 pub(super) fn arrange(original: &[TokenWithSpan], printed: &str) -> Result<String, Remark> {
     let tokens = Tokenizer::new(&GenericDialect {}, printed).with_unescape(false).tokenize();
@@ -86,30 +100,30 @@ pub(super) fn arrange(original: &[TokenWithSpan], printed: &str) -> Result<Strin
     if let Some(odd) = new.iter().find(|text| text.starts_with(['@', '#', '$']) || text.contains(char::is_control)) {
         return Err(Remark::new(odd, format!("Runi's SQL does not have `{odd}`")));
     }
-    let (old, mut gaps) = split(original.iter().map(|token| &token.token));
-    let mut take = |at: usize| gaps.get_mut(at).filter(|gap| gap.contains('\n')).map(std::mem::take).unwrap_or_default();
-    let (mut sql, mut waiting) = (String::new(), String::new());
-    for change in capture_diff_slices(Algorithm::Myers, &old, &new) {
-        let (tag, removed, added) = change.as_tag_tuple();
-        match tag {
-            DiffTag::Equal => {}
-            // `cast(` belongs on the line of its operand.
-            DiffTag::Insert if new.get(added.clone()).and_then(<[String]>::last).is_some_and(|last| last == "(") => {
-                waiting += &take(removed.start)
-            }
-            DiffTag::Insert => {}
-            DiffTag::Delete | DiffTag::Replace => removed.clone().for_each(|at| waiting += &take(at)),
-        }
-        for (offset, at) in added.enumerate() {
-            if tag == DiffTag::Equal {
-                waiting += &take(removed.start + offset);
-            }
-            sql += if waiting.is_empty() { spaces.get(at).map_or(" ", String::as_str) } else { &waiting };
-            sql += new.get(at).map_or("", String::as_str);
-            waiting.clear();
+    let (old, gaps) = split(original.iter().map(|token| &token.token));
+    let mut moved_to = BTreeMap::new();
+    for (tag, before, after) in
+        capture_diff_slices(Algorithm::Myers, &with_depths(&old), &with_depths(&new)).iter().map(DiffOp::as_tag_tuple)
+    {
+        if tag == DiffTag::Equal {
+            moved_to.extend(before.zip(after));
         }
     }
-    sql += &(waiting + &take(old.len()));
+    moved_to.insert(old.len(), new.len());
+    let mut breaks = BTreeMap::<usize, String>::new();
+    for (at, gap) in gaps.iter().enumerate().filter(|(_, gap)| gap.contains('\n')) {
+        let previous = moved_to.range(..at).next_back();
+        // An expression that follows may begin with new tokens, such as `cast(`.
+        let follows =
+            previous.is_none_or(|(before, _)| before + 1 == at && old.get(*before).is_some_and(|text| OPENERS.contains(&text.as_str())));
+        let own = moved_to.get(&at).copied().filter(|_| !follows);
+        breaks.entry(own.unwrap_or_else(|| previous.map_or(0, |(_, after)| after + 1))).or_default().push_str(gap);
+    }
+    let mut sql = String::new();
+    for (at, space) in spaces.iter().enumerate() {
+        sql += breaks.get(&at).unwrap_or(space);
+        sql += new.get(at).map_or("", String::as_str);
+    }
     let lines: Vec<&str> = sql.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let indent = lines.iter().map(|line| line.len() - line.trim_start_matches(' ').len()).min().unwrap_or(0);
     Ok(lines.iter().map(|line| line.get(indent..).unwrap_or(line)).collect::<Vec<_>>().join("\n"))

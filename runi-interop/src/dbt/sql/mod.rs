@@ -68,7 +68,7 @@ pub(super) fn translate(sql: &str, dialect: Dialect, relations: &BTreeMap<String
     let tokens = layout::tokens(sql, grammar, dialect).map_err(invalid)?;
     let mut statements = Parser::new(grammar).with_tokens_with_locations(tokens.clone()).parse_statements().map_err(invalid)?;
     let [Statement::Query(query)] = statements.as_mut_slice() else { return Err(Remark::new("", "it is not a single `select`")) };
-    let mut translator = queries::Translator::new(dialect, relations, query);
+    let mut translator = queries::Translator::new(dialect, relations, query)?;
     translator.query(query)?;
     let sql = layout::arrange(&tokens, &query.to_string())?;
     let schema = columns(&sql, &translator.views()).map_err(|error| {

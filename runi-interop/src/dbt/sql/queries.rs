@@ -1,8 +1,8 @@
 //! Walks a query, and knows which tables and columns each part of it can see.
 
-use super::expressions::Scope;
+use super::expressions::{Scope, bare, raw};
 use super::layout::is_plain;
-use super::{Remark, columns};
+use super::{Remark, columns, too_large};
 use crate::dbt::Dialect;
 use crate::dbt::jinja::RELATIONS;
 use runi_model::schema::Schema;
@@ -26,10 +26,24 @@ pub(super) struct Translator<'t> {
     pub(super) questions: usize,
 }
 
-struct Names(BTreeSet<String>);
+/// The deepest expression. The parser does not limit chains such as `a + b + c`.
+const MAX_DEPTH: usize = 500;
+
+/// Finds the names of all `with` queries, and stops at an expression that is too deep.
+struct Names(BTreeSet<String>, usize);
 
 impl Visitor for Names {
     type Break = ();
+
+    fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
+        self.1 += 1;
+        if self.1 > MAX_DEPTH { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
+        self.1 -= 1;
+        ControlFlow::Continue(())
+    }
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
         self.0.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| cte.alias.name.value.clone()));
@@ -38,10 +52,12 @@ impl Visitor for Names {
 }
 
 impl<'t> Translator<'t> {
-    pub(super) fn new(dialect: Dialect, relations: &'t BTreeMap<String, Schema>, query: &Query) -> Self {
-        let mut names = Names(BTreeSet::new());
-        let _ = query.visit(&mut names);
-        Self { dialect, relations, taken: names.0, visible: Vec::new(), inputs: BTreeMap::new(), remarks: Vec::new(), questions: 0 }
+    pub(super) fn new(dialect: Dialect, relations: &'t BTreeMap<String, Schema>, query: &Query) -> Result<Self, Remark> {
+        let mut names = Names(BTreeSet::new(), 0);
+        if query.visit(&mut names).is_break() {
+            return Err(too_large());
+        }
+        Ok(Self { dialect, relations, taken: names.0, visible: Vec::new(), inputs: BTreeMap::new(), remarks: Vec::new(), questions: 0 })
     }
 
     pub(super) fn views(&self) -> Vec<(String, Schema)> {
@@ -101,8 +117,13 @@ impl<'t> Translator<'t> {
                 _ => None,
             };
             self.rewrite(item, &scope)?;
-            match (&*item, before) {
-                (SelectItem::ExprWithAlias { expr, alias }, _) => scope.aliases.push((alias.value.clone(), expr.clone())),
+            match (&mut *item, before) {
+                (SelectItem::ExprWithAlias { expr, alias }, _) => {
+                    scope.aliases.push((alias.value.clone(), expr.clone()));
+                    if matches!(expr, Expr::Value(_)) {
+                        *expr = raw(bare(expr));
+                    }
+                }
                 (SelectItem::UnnamedExpr(expr), Some(alias)) if !matches!(expr, Expr::Identifier(_)) => {
                     *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
                 }
