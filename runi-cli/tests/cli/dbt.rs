@@ -64,7 +64,7 @@ fn a_failed_test_fails_the_run() {
     space.runi(&["run"]).exits(1);
     assert!(!space.exists("out/s.parquet"));
     space.write("data/s.csv", "n\n1\n");
-    space.runi(&["run"]).exits(1).stderr_has(&["the test finds no rows"]);
+    space.runi(&["run"]).exits(1).stdout_has(&["the test finds no rows"]);
     space.write("data/s.csv", "n\n2\n");
     space.runi(&["run"]).exits(0);
 }
@@ -152,6 +152,17 @@ fn sources_get_their_columns_from_the_catalog() {
     assert_eq!((&last["effect"], &last["subject"], &last["line"]), (&json!("not_imported"), &json!("source `shop.vague`"), &json!(6)));
     assert!(space.text("features/m.dsl").contains("type=postgres, connection=warehouse, table=\"raw.orders\""));
     space.runi(&["check"]).exits(0);
+}
+
+#[test]
+fn a_reference_finds_its_version() {
+    let space = project(&[
+        ("models/m.sql", "select 1 as old"),
+        ("models/m_v2.sql", "select 2 as new"),
+        ("models/m.yml", "models:\n- name: m\n  versions: [{v: 1}, {v: 2}]\n"),
+        ("models/both.sql", "select a.old, b.new from {{ ref('m', v=1) }} as a, {{ ref('m') }} as b"),
+    ]);
+    import(&space, &[], 0);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::document::Node;
 use serde_json::Map;
 
 /// The keys of a model, a seed, a snapshot or a table that are read elsewhere.
-const OF_RESOURCES: &[&str] = &["name", "description", "columns", "tests", "data_tests", "config", "relation", "tables"];
+const OF_RESOURCES: &[&str] = &["name", "description", "columns", "tests", "data_tests", "config", "relation", "tables", "latest_version"];
 const OF_COLUMNS: &[&str] = &["name", "description", "data_type", "tests", "data_tests", "quote"];
 /// The keys of a test that are settings, and not arguments of its macro.
 const OF_TESTS: &[&str] = &["severity", "where", "enabled", "error_if", "warn_if", "limit", "fail_calc", "store_failures", "tags", "meta"];
@@ -28,6 +28,7 @@ impl Project {
                         let added = self.add(Kind::Snapshot, &name, folders, entry.place(), format!("select * from {{{{ {relation} }}}}"));
                         read = added.map(|position| self.describe(position, &entry, folders, findings));
                     }
+                    ("models", _) if !items(node, "versions").is_empty() => self.read_versions(&name, &entry, folders, findings),
                     ("models" | "seeds" | "snapshots", _) => match self.by_name.get(&name) {
                         Some(position) => self.describe(*position, &entry, folders, findings),
                         None => findings.add(Effect::Ignored, &entry.place(), &subject, "the project has no file with this name"),
@@ -45,6 +46,25 @@ impl Project {
                     findings.refuse(&subject, &refusal);
                 }
             }
+        }
+    }
+
+    /// Each version is a model of its own, and `ref` without a version names the latest one.
+    fn read_versions(&mut self, name: &str, entry: &Entry, folders: &[String], findings: &mut Findings) {
+        let mut versions = Vec::new();
+        for version in items(&entry.node, "versions") {
+            let number = text(version, "v").unwrap_or_default();
+            let files = [text(version, "defined_in"), Some(format!("{name}_v{number}")), Some(name.to_owned())];
+            versions.extend(files.iter().flatten().find_map(|file| self.by_name.get(file)).map(|position| (number, *position)));
+        }
+        versions.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
+        let latest = text(&entry.node, "latest_version").or_else(|| versions.last().map(|(number, _)| number.clone()));
+        for (number, position) in versions {
+            self.by_name.insert(format!("{name}_v{number}"), position);
+            if latest.as_ref() == Some(&number) {
+                self.by_name.insert(name.to_owned(), position);
+            }
+            self.describe(position, entry, folders, findings);
         }
     }
 

@@ -151,6 +151,7 @@ impl Findings {
             }
             "freshness" | "loaded_at_field" => "add `@freshness` to the contract if a run should fail with old rows",
             "tags" => "write a label such as `@nightly` above the scenario",
+            "versions" => "each version is a model of its own; the columns and settings of single versions are not read",
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",
         };

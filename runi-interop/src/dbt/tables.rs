@@ -29,19 +29,15 @@ pub(super) fn read_csv(text: &str, delimiter: u8, place: &Place) -> Result<Vec<c
 /// The first type that fits all cells, in the order in which dbt tries them.
 fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
     let all = |fits: fn(&str) -> bool| cells.clone().all(|cell| fits(cell.trim()));
-    fn is_date(cell: &str) -> bool {
-        cell.len() == 10 && NaiveDate::parse_from_str(cell, "%Y-%m-%d").is_ok()
-    }
-    fn is_time(cell: &str) -> bool {
-        is_date(cell) || NaiveDateTime::parse_from_str(&cell.trim_end_matches('Z').replacen(' ', "T", 1), "%Y-%m-%dT%H:%M:%S%.f").is_ok()
-    }
+    let are_times = all(|cell| NaiveDateTime::parse_from_str(cell, "%Y-%m-%d %H:%M:%S").is_ok())
+        || all(|cell| NaiveDateTime::parse_from_str(cell.trim_end_matches('Z'), "%Y-%m-%dT%H:%M:%S%.f").is_ok());
     if all(|cell| cell.parse::<i64>().is_ok()) {
         DataType::Int64
     } else if all(|cell| cell.parse::<f64>().is_ok_and(f64::is_finite)) {
         DataType::Float64
-    } else if all(is_date) {
+    } else if all(|cell| cell.len() == 10 && NaiveDate::parse_from_str(cell, "%Y-%m-%d").is_ok()) {
         DataType::Date
-    } else if all(is_time) {
+    } else if are_times {
         DataType::Timestamp { unit: TimeUnit::Microsecond, zone: None }
     } else if all(|cell| cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false")) {
         DataType::Boolean
