@@ -34,7 +34,7 @@ def compare(runi, project, root):
     space = Workspace(runi, root / "runi", {})
     running = space.start("run")
     # dbt does not know that sources need the seeds.
-    for command in (["seed"], ["build", "--exclude-resource-type", "seed"]):
+    for command in (["seed"], ["build", "--resource-type", "model", "--resource-type", "snapshot"]):
         result = dbtRunner().invoke([*command, "--quiet", "--no-send-anonymous-usage-stats", "--profiles-dir", "."])
         assert result.success, result.exception or command
     space.finish(running)
