@@ -28,6 +28,7 @@ fn a_project_becomes_a_formatted_workspace() {
     let files =
         ["contracts/staging/stg_sales.contract", "features/staging/stg_sales.dsl", "contracts/buyers.contract", "features/buyers.dsl"];
     insta::assert_snapshot!(done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n"));
+    assert!(space.text("features/tests/no_sale_before_joining.dsl").starts_with("# Imported from tests/no_sale_before_joining.sql"));
     space.runi(&["fmt", "--check"]).exits(0);
     space.runi(&["test"]).exits(0).stderr_has(&["1 passed"]);
 }
