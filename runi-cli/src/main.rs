@@ -2,6 +2,7 @@
 
 mod artifact;
 mod baseline;
+mod changes;
 mod cli;
 mod cluster;
 mod commands;

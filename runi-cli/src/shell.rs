@@ -89,6 +89,19 @@ impl Shell {
         }
     }
 
+    /// Stdout for a result that is not text. A terminal would take its bytes for commands.
+    pub(crate) fn binary_stdout(&self) -> Result<impl Write, CommandError> {
+        if std::io::stdout().is_terminal() {
+            return Err(CommandError::usage("this format is not text").hint("add `> rows.arrow` to the command"));
+        }
+        Ok(std::io::BufWriter::new(std::io::stdout().lock()))
+    }
+
+    /// Whether stdout can no longer be written, for example because its reader has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.stdout_error.borrow().is_some()
+    }
+
     /// Writes a result to stdout as JSON.
     pub(crate) fn print_json<T: Serialize + ?Sized>(&self, value: &T) -> Result<(), CommandError> {
         self.print(&serde_json::to_string_pretty(value)?);

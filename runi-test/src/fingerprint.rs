@@ -41,6 +41,11 @@ impl Fingerprint {
         Self(*blake3::hash(json!([owner, words]).to_string().as_bytes()).as_bytes())
     }
 
+    /// That of a scenario as it is compiled, without its tests.
+    pub(crate) fn of_scenario(pipeline: &Pipeline) -> Option<Self> {
+        Some(Self(*blake3::hash(compiled(pipeline)?.as_bytes()).as_bytes()))
+    }
+
     /// That of the sizes and times of what [`Test::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
     #[must_use]
     pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {

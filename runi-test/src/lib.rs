@@ -23,5 +23,6 @@ pub mod synth;
 mod synthetic;
 pub mod table;
 pub mod view;
+pub mod watch;
 
 pub use golden::Updates;

@@ -1,16 +1,26 @@
-//! Runs a pipeline up to one of its steps, to see the rows.
+//! Runs a pipeline up to one of its steps, or reads one of its outputs, to see the rows.
 
 use crate::capture::CaptureError;
 use crate::limits::read_output;
 use crate::table::Table;
+use arrow::error::ArrowError;
+use arrow::ipc::reader::FileReader;
+use arrow::ipc::writer::FileWriter;
 use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, run};
-use runi_model::contract::OnFail;
-use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, Route, SinkColumn, SinkNode, WriteMode};
+use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::ir::{
+    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, Route, SinkColumn, SinkNode, SourceNode,
+    WriteMode,
+};
 use runi_model::schema::Column;
 use runi_model::sql::{Bindings, quote_name};
 use runi_model::types::DataType;
-use std::path::Path;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tempfile::TempDir;
 
 /// What sensitive cells look like.
 const HIDDEN: &str = "***";
@@ -20,6 +30,60 @@ const HIDDEN: &str = "***";
 /// # Errors
 /// The run fails, or the rows are too large.
 pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions) -> Result<Table, CaptureError> {
+    let (_directory, path) = write(pipeline, node, Some(limit), options)?;
+    let (schema, batches) = read_output(&path)?;
+    Table::from_batches(&schema, &batches)
+        .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message }.into())
+}
+
+/// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader can map it into memory.
+///
+/// # Errors
+/// The run fails, or `out` cannot be written.
+pub fn write_arrow(
+    pipeline: &Pipeline,
+    node: &Node,
+    limit: Option<usize>,
+    options: &RunOptions,
+    out: impl Write,
+) -> Result<(), EngineError> {
+    let (_directory, path) = write(pipeline, node, limit, options)?;
+    let file = File::open(&path).map_err(EngineError::io("read", &path))?;
+    let copy = || {
+        let mut reader = FileReader::try_new(file, None)?;
+        let mut writer = FileWriter::try_new(out, &reader.schema())?;
+        reader.try_for_each(|batch| writer.write(&batch?))?;
+        writer.finish()
+    };
+    match copy() {
+        // The reader has stopped reading.
+        Err(ArrowError::IoError(_, error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+        Err(ArrowError::IoError(_, error)) => Err(EngineError::io("write", "standard output")(error)),
+        copied => copied.map_err(EngineError::engine("cannot show the rows")),
+    }
+}
+
+/// A pipeline whose only node reads what a sink has written.
+///
+/// A column with a mask counts as sensitive, too, because the output may be older than the mask.
+#[must_use]
+pub fn reader_of(pipeline: &Pipeline, sink: &SinkNode) -> Pipeline {
+    let fields = sink.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
+    // A row that does not fit must not be left out silently.
+    let contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new(&sink.name) };
+    let mut sensitive = pipeline.nodes.get(sink.input.index()).map(|node| node.sensitive.clone()).unwrap_or_default();
+    sensitive.extend(sink.contract.iter().flat_map(|binding| binding.contract.sensitive_fields()));
+    sensitive.extend(sink.columns.iter().filter(|column| column.mask.is_some()).map(|column| column.name.clone()));
+    let schema = contract.schema();
+    let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
+    let source = SourceNode { location: sink.location.clone(), contract, only_new: false, since: None, previous: false };
+    let (name, kind, origin) = (sink.name.clone(), NodeKind::Source(source), sink.origin.clone());
+    let nodes = vec![Node { id: NodeId(0), name, schema, kind, contract: None, sensitive, origin }];
+    Pipeline { nodes, ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone()) }
+}
+
+/// Writes the rows to an Arrow file in a temporary directory.
+fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOptions) -> Result<(TempDir, PathBuf), EngineError> {
     let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
     let column = |name: &str| {
         let quoted = quote_name(name);
@@ -31,8 +95,11 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
     let written = |Column { name, ty, .. }| SinkColumn { name, ty, nullable: true, mask: None, category: None };
     let written: Vec<SinkColumn> = schema.columns.iter().cloned().map(written).collect();
     let last = NodeId(node.id.0 + 1);
+    // One worker keeps the rows in their order.
+    let workers = if limit.is_some() { options.workers } else { Some(1) };
+    let limit = limit.map(|limit| format!(" limit {limit}")).unwrap_or_default();
     let query = QueryNode {
-        sql: format!("select {} from shown limit {limit}", columns.join(", ")),
+        sql: format!("select {} from shown{limit}", columns.join(", ")),
         uses: None,
         bindings: Bindings::new(),
         views: vec![("shown".to_owned(), node.id)],
@@ -65,10 +132,5 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
         variables: pipeline.variables.clone(),
         ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
     };
-    if let Some(error) = run(&shown, &RunOptions { recorded: false, ..options.clone() }).error {
-        return Err(error.into());
-    }
-    let (schema, batches) = read_output(Path::new(&path))?;
-    Table::from_batches(&schema, &batches)
-        .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message }.into())
+    run(&shown, &RunOptions { recorded: false, workers, ..options.clone() }).error.map_or(Ok((dir, path.into())), Err)
 }

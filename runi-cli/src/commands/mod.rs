@@ -65,6 +65,7 @@ mod trigger;
 mod up;
 mod update;
 mod verify;
+mod watch;
 mod why;
 
 use crate::cli::Global;
@@ -89,10 +90,12 @@ pub(crate) enum Command {
     Run(run::RunArgs),
     /// Publish the outputs of one environment in another one
     Promote(promote::PromoteArgs),
-    /// Print the rows of a source or a step
+    /// Print the rows of a source, a step or an output
     Show(show::ShowArgs),
     /// Run goldens and examples
     Test(test::TestArgs),
+    /// Check, test and run what each edit touches
+    Watch(watch::WatchArgs),
     /// Generate rows that keep a contract
     Synth(synth::SynthArgs),
     /// Show how a scenario will run
@@ -234,6 +237,7 @@ impl Command {
             Self::Promote(args) => promote::exec(args, global, shell),
             Self::Show(args) => show::exec(args, global, shell),
             Self::Test(args) => test::exec(args, global, shell),
+            Self::Watch(args) => watch::exec(args, global, shell),
             Self::Synth(args) => synth::exec(args, global, shell),
             Self::Compile(args) => compile::exec(args, global, shell),
             Self::Diff(args) => diff::exec(args, global, shell),

@@ -288,7 +288,7 @@ fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shel
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Ends the process if it outlives a signal for long. A request to a server does not notice signals.
-fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
+pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
     // Without the thread, a second signal still ends the process.
     let _ = std::thread::Builder::new().name("overdue".to_owned()).spawn(move || {
         while !interrupt.load(Relaxed) {
@@ -342,7 +342,7 @@ pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) 
     }
 }
 
-fn reason(scenario: &NotRun) -> String {
+pub(super) fn reason(scenario: &NotRun) -> String {
     let slug = scenario.interval.iter().fold(scenario.slug.clone(), |slug, interval| format!("{slug} {interval}"));
     match &scenario.reason {
         NotRunReason::UpstreamFailed { after } => format!("`{slug}`: it depends on `{after}`, which failed"),

@@ -1,28 +1,35 @@
-//! `runi show`: prints the rows of a source or a step.
+//! `runi show`: prints the rows of a source, a step or an output.
 
-use crate::cli::{DataFormat, Global};
+use super::run::interrupt_flag;
+use crate::cli::Global;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::intervals::{IntervalArgs, without_interval};
 use crate::render::text::data_table;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use runi_engine::run::RunOptions;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
-use runi_model::ir::{Node, Pipeline};
+use runi_model::ir::{Format, Pipeline, Route};
 use runi_test::capture::CaptureError;
 use runi_test::view;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Sensitive values are shown as ***. Nothing is written.\n\nExamples:\n  runi show AddSize\n  runi show clean-orders.orders --limit 5 --format json"
+    after_help = "Sensitive values are shown as ***. Nothing is written.\n\nExamples:\n  runi show AddSize\n  runi show clean-orders.orders --limit 5 --format json\n  runi show sizes --output --all --format arrow > sizes.arrow"
 )]
 pub(crate) struct ShowArgs {
     /// Name of a source or a step; write SCENARIO.STEP if several scenarios have it
     #[arg(value_name = "STEP")]
     pub step: String,
+    /// Read what the sink of this name has written, instead of computing a step
+    #[arg(long)]
+    pub output: bool,
+    /// Print all rows
+    #[arg(long, conflicts_with = "limit")]
+    pub all: bool,
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value = "20")]
     pub limit: u32,
@@ -30,19 +37,27 @@ pub(crate) struct ShowArgs {
     #[arg(long, value_name = "TIME")]
     pub start: Option<Interval>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
-    pub format: DataFormat,
+    #[arg(long, value_enum, default_value_t = RowFormat::Human, value_name = "FORMAT")]
+    pub format: RowFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RowFormat {
+    Human,
+    Json,
+    /// An Arrow IPC file, of any size
+    Arrow,
 }
 
 pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let is_json = args.format == DataFormat::Json;
+    let is_json = args.format == RowFormat::Json;
     let (scenario, step) = args.step.rsplit_once('.').map_or((None, args.step.as_str()), |(scenario, step)| (Some(scenario), step));
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
     let (workspace, pipelines) = match workspace::select_pipelines(global, &selectors, is_json, shell)? {
         Ok(selected) => selected,
         Err(exit) => return Ok(exit),
     };
-    let (pipeline, node) = find(&pipelines, step)?;
+    let (pipeline, at) = find(&pipelines, step, args.output)?;
     let interval = IntervalArgs { start: args.start, end: args.start };
     let intervals = pipeline.interval.map(|unit| interval.intervals(unit, comparison::now())).transpose()?;
     if intervals.is_none() && args.start.is_some() {
@@ -53,12 +68,34 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     if let Some(interval) = pipeline.during.as_ref().filter(|_| args.start.is_none()) {
         shell.status(Tone::Note, "Interval", &format!("{interval}; `--start` chooses another one"));
     }
+    let reader = match pipeline.sinks.get(at).filter(|_| args.output) {
+        // A herd may allow a quarantine without masks.
+        Some(sink) if sink.route == Route::Invalid => {
+            let error = CommandError::usage(format!("`{step}` is a quarantine, which can have sensitive values"));
+            return Err(error.hint(format!("`runi run {} --format json` prints examples of its rows", pipeline.slug)));
+        }
+        Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
+            let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
+            return Err(error.hint(format!("`runi show {}.{}` computes its rows", pipeline.slug, pipeline.node_name(sink.input))));
+        }
+        sink => sink.map(|sink| view::reader_of(pipeline, sink)),
+    };
+    let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
+    let Some(node) = pipeline.nodes.get(at) else { return Ok(Exit::Usage) };
     let mut options = RunOptions::new(workspace::root(global)?);
     options.connectors = workspace::connectors(&workspace, &options.root);
     options.secrets = workspace::secrets(&workspace, std::iter::empty());
-    let rows = view::rows(pipeline, node, args.limit as usize, &options).map_err(|error| match &error {
+    let limit = (!args.all).then_some(args.limit as usize);
+    if args.format == RowFormat::Arrow {
+        // After a signal, the temporary file with the rows has to be removed.
+        options.interrupt = interrupt_flag();
+        view::write_arrow(pipeline, node, limit, &options, shell.binary_stdout()?)?;
+        return Ok(Exit::Ok);
+    }
+    // Far fewer rows than this are already too large for text.
+    let rows = view::rows(pipeline, node, limit.unwrap_or(u32::MAX as usize), &options).map_err(|error| match &error {
         CaptureError::Run { source } => CommandError::from(source),
-        _ => CommandError::problems(error.to_string()).hint("use a smaller `--limit`"),
+        _ => CommandError::problems(error.to_string()).hint("use a smaller `--limit`, or `--format arrow`"),
     })?;
     if is_json {
         shell.print(&rows.to_json());
@@ -70,24 +107,31 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let is_number: Vec<bool> = node.schema.columns.iter().map(|column| column.ty.is_numeric()).collect();
     let cells: Vec<Vec<String>> = rows.rows.iter().map(|row| row.iter().map(text).collect()).collect();
     shell.print(&data_table(&header, &is_number, &cells));
-    if rows.rows.len() == args.limit as usize {
+    if Some(rows.rows.len()) == limit {
         shell.status(Tone::Note, "Limited", &format!("to {} rows; `--limit` shows more", args.limit));
     }
     Ok(Exit::Ok)
 }
 
-/// The source or step with this name, and its scenario.
-fn find<'p>(pipelines: &'p [Pipeline], step: &str) -> Result<(&'p Pipeline, &'p Node), CommandError> {
-    let all = || pipelines.iter().flat_map(|pipeline| pipeline.nodes.iter().map(move |node| (pipeline, node)));
-    let found: Vec<_> = all().filter(|(_, node)| node.name == step).collect();
+/// The scenario with a source or a step of this name, or with such a sink, and its position among these.
+fn find<'p>(pipelines: &'p [Pipeline], step: &str, is_output: bool) -> Result<(&'p Pipeline, usize), CommandError> {
+    let names = |pipeline: &'p Pipeline| -> Vec<&'p str> {
+        if is_output {
+            pipeline.sinks.iter().map(|sink| &*sink.name).collect()
+        } else {
+            pipeline.nodes.iter().map(|node| &*node.name).collect()
+        }
+    };
+    let found: Vec<_> =
+        pipelines.iter().filter_map(|pipeline| Some((pipeline, names(pipeline).iter().position(|name| *name == step)?))).collect();
     match found.as_slice() {
         [found] => Ok(*found),
         [] => {
-            let error = CommandError::usage(format!("no scenario has a source or a step `{step}`"));
-            let known = all().map(|(_, node)| node.name.as_str());
-            Err(match nearest(step, known) {
+            let (one, all) = if is_output { ("a sink", "sinks") } else { ("a source or a step", "steps") };
+            let error = CommandError::usage(format!("no scenario has {one} `{step}`"));
+            Err(match nearest(step, pipelines.iter().flat_map(names)) {
                 Some(similar) => error.hint(format!("did you mean `{similar}`?")),
-                None => error.hint("`runi compile --emit plan` lists all steps"),
+                None => error.hint(format!("`runi compile --emit plan` lists all {all}")),
             })
         }
         several => {

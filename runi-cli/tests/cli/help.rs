@@ -162,7 +162,8 @@ fn every_example_runs() {
             || example.contains("oci://")
             || needs_cluster(example)
     };
-    for example in all.into_iter().filter(|example| !needs_server(example)) {
+    // `runi watch` does not end by itself.
+    for example in all.into_iter().filter(|example| !needs_server(example) && !example.starts_with("runi watch")) {
         // `runi init` needs a directory without a workspace.
         let space = if example.starts_with("runi init") { Space::empty() } else { made.copied() };
         if example.contains("--from data/") {

@@ -77,6 +77,7 @@ mod tests_in_ci;
 mod trades;
 mod trust;
 mod variables;
+mod watch;
 mod web;
 mod workflows;
 

@@ -1,6 +1,8 @@
 //! `runi show`: the rows of one step.
 
 use crate::support::Space;
+use arrow::array::AsArray;
+use arrow::datatypes::Int64Type;
 use serde_json::json;
 
 fn space() -> Space {
@@ -30,6 +32,21 @@ fn a_step_shows_its_rows_without_sensitive_values() {
     assert_eq!((done.stdout.lines().count(), done.stderr.contains("to 1 rows")), (2, true), "{}{}", done.stdout, done.stderr);
     assert_eq!(space.runi(&["show", "Sum", "--format", "json"]).json(), json!([{ "total": 16 }]));
     assert!(!space.exists("out") && !space.exists(".runi/runs"));
+}
+
+#[test]
+fn an_output_is_read_with_its_types_and_without_sensitive_values() {
+    let space = space();
+    let sinks = "@sink(type=csv, path=\"out/all.csv\", contract=Order)\n  @sink(type=json, path=\"out/bad.jsonl\", on=invalid, name=bad)";
+    let source = "@source(type=csv, path=\"orders.csv\", contract=Order)";
+    space.write("features/shop.dsl", format!("Feature: Shop\n\nScenario: a\n  {source}\n  {sinks}\n"));
+    space.write("out/all.csv", (0..30).fold("id,amount,email\n".to_owned(), |rows, id| format!("{rows}{id},1,a@b.co\n")));
+    let done = space.command(&["show", "order", "--output", "--all", "--format", "arrow"]).output().unwrap();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    let rows = arrow::ipc::reader::FileReader::try_new(std::io::Cursor::new(done.stdout), None).unwrap().next().unwrap().unwrap();
+    assert_eq!(rows["id"].as_primitive::<Int64Type>().values().to_vec(), (0..30).collect::<Vec<i64>>());
+    assert!(rows["email"].as_string::<i32>().iter().all(|email| email == Some("***")));
+    space.runi(&["show", "bad", "--output"]).exits(2).stderr_has(&["is a quarantine"]);
 }
 
 #[test]

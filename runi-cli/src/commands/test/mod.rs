@@ -1,13 +1,14 @@
 //! `runi test`: runs goldens and examples.
 
 mod changed;
-mod changes;
 mod coverage;
 mod formats;
 mod mutants;
 mod properties;
 mod update;
 mod watch;
+
+pub(super) use watch::print_tested;
 
 use crate::artifact;
 use crate::cli::Global;

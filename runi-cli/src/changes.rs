@@ -18,8 +18,11 @@ trait Source {
     fn has_changes(&self, root: &Path) -> bool;
 
     /// `None` if later changes would be missed.
-    fn wait(&mut self, root: &Path) -> Option<()>;
+    fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()>;
 }
+
+/// Whether to stop waiting. It is asked several times a second.
+type Stops<'a> = &'a dyn Fn() -> bool;
 
 type Open = fn(&Path) -> Option<Box<dyn Source>>;
 
@@ -29,24 +32,24 @@ const REPORTED: &[Open] = &[
     linux::Events::open,
 ];
 
-pub(super) struct Changes {
+pub(crate) struct Changes {
     root: PathBuf,
     source: Box<dyn Source>,
 }
 
 impl Changes {
-    pub(super) fn new(root: &Path, poll: bool) -> Self {
+    pub(crate) fn new(root: &Path, poll: bool) -> Self {
         let reported = REPORTED.iter().filter(|_| !poll).find_map(|open| open(root));
         Self { root: root.to_owned(), source: reported.unwrap_or_else(|| Box::new(Listing::of(root))) }
     }
 
     /// Whether something has changed since the last [`Self::wait`].
-    pub(super) fn are_waiting(&self) -> bool {
+    pub(crate) fn are_waiting(&self) -> bool {
         self.source.has_changes(&self.root)
     }
 
-    pub(super) fn wait(&mut self) {
-        if self.source.wait(&self.root).is_none() {
+    pub(crate) fn wait(&mut self, stops: Stops<'_>) {
+        if self.source.wait(&self.root, stops).is_none() {
             *self = Self::new(&self.root, true);
         }
     }
@@ -69,10 +72,10 @@ impl Source for Listing {
         *self != Self::of(root)
     }
 
-    fn wait(&mut self, root: &Path) -> Option<()> {
+    fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()> {
         loop {
             let start = Instant::now();
-            if std::mem::replace(self, Self::of(root)) != *self {
+            if std::mem::replace(self, Self::of(root)) != *self || stops() {
                 return Some(());
             }
             // A large workspace takes at most a fifth of a core.
@@ -82,7 +85,7 @@ impl Source for Listing {
 }
 
 /// Visits everything below `root`, and each directory before it is read. Links are not followed.
-fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
+pub(crate) fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
     let mut open = vec![root.to_owned()];
     while let Some(directory) = open.pop() {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -96,7 +99,7 @@ fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use super::Source;
+    use super::{Source, Stops};
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
     use rustix::io::Errno;
@@ -109,6 +112,8 @@ mod linux {
     const QUIET: Duration = Duration::from_millis(15);
     /// A program that writes all the time does not delay a round for longer.
     const LONGEST: Duration = Duration::from_millis(100);
+    /// The time between two questions whether to stop.
+    const TICK: Duration = Duration::from_millis(100);
 
     pub(super) struct Events(OwnedFd);
 
@@ -131,23 +136,27 @@ mod linux {
             is_complete.then_some(())
         }
 
-        fn arrive_within(&self, time: Option<Duration>) -> bool {
-            let time = time.and_then(|time| Timespec::try_from(time).ok());
+        fn arrive_within(&self, time: Duration) -> bool {
+            let time = Timespec::try_from(time).ok();
             poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref()).is_ok_and(|ready| ready > 0)
         }
     }
 
     impl Source for Events {
         fn has_changes(&self, _: &Path) -> bool {
-            self.arrive_within(Some(Duration::ZERO))
+            self.arrive_within(Duration::ZERO)
         }
 
-        fn wait(&mut self, root: &Path) -> Option<()> {
-            self.arrive_within(None);
+        fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()> {
+            while !self.arrive_within(TICK) {
+                if stops() {
+                    return Some(());
+                }
+            }
             let (start, mut has_directories) = (Instant::now(), false);
             let mut buffer = [MaybeUninit::uninit(); 4096];
             let mut reader = Reader::new(&self.0, &mut buffer);
-            while !reader.is_buffer_empty() || (start.elapsed() < LONGEST && self.arrive_within(Some(QUIET))) {
+            while !reader.is_buffer_empty() || (start.elapsed() < LONGEST && self.arrive_within(QUIET)) {
                 has_directories |= reader.next().ok()?.events().intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW);
             }
             if has_directories { self.watch(root) } else { Some(()) }

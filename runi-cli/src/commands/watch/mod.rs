@@ -1,0 +1,151 @@
+//! `runi watch`: after each edit, checks the workspace, and tests and runs what the edit touches.
+
+mod edits;
+mod events;
+mod runs;
+
+use super::run::{exit_when_overdue, interrupt_flag};
+use crate::cli::{DataFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::machine::check_threads;
+use crate::shell::Shell;
+use crate::workspace;
+use clap::Args;
+use edits::Edits;
+use events::Events;
+use runi_engine::run::RunOptions;
+use runi_lang::workspace::{Report, Workspace};
+use runi_test::runs::Repeat;
+use runi_test::suite::Selection;
+use runi_test::watch::{Inputs, Reruns, Retests};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Selectors are those of `runi test`. Ctrl-C ends the command.\n\nExamples:\n  runi watch\n  runi watch clean-orders+ --run\n  runi watch --poll --format json"
+)]
+pub(crate) struct WatchArgs {
+    /// Scenarios or steps to test and run (default: all)
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Also run the scenarios that an edit touches, and those that read from them
+    #[arg(long)]
+    pub run: bool,
+    /// Let these runs write to any environment, and to places outside of the workspace
+    #[arg(long, requires = "run")]
+    pub yes: bool,
+    /// Find changes by the times of files, for example in a network file system
+    #[arg(long)]
+    pub poll: bool,
+    /// Output format; JSON is one line for each event
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+/// After this number of tests for each core, their results are printed, and a signal ends the round.
+const TESTS_AT_ONCE: usize = 4;
+
+/// Runs until a signal arrives, or nobody reads its output.
+pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    check_threads()?;
+    let root = workspace::root(global)?;
+    let (workspace, report) = workspace::check(global)?;
+    // Mistakes in the command end it. Later, an edit can cause the same errors, and the next one can correct them.
+    if args.run && !args.yes {
+        runs::check_environment(&workspace)?;
+    }
+    if !report.has_errors() {
+        Selection::select(&workspace, &args.names)?;
+    }
+    let interrupt = interrupt_flag();
+    exit_when_overdue(Arc::clone(&interrupt));
+    let mut watch = Watch {
+        args,
+        events: Events { shell, is_json: args.format == DataFormat::Json },
+        workspace,
+        // The first round checks again, so no edit is missed.
+        edits: Edits::new(&root, args.poll),
+        inputs: Inputs::default(),
+        tests: Retests::new(root.clone()),
+        runs: Reruns::default(),
+        root,
+        interrupt: Arc::clone(&interrupt),
+    };
+    let stops = || interrupt.load(Relaxed) || shell.is_closed();
+    let mut next = Some(BTreeSet::new());
+    while let Some(changed) = next {
+        watch.events.started(&changed);
+        watch.runs.note(&changed);
+        let is_ok = watch.round().map_err(|error| watch.events.error(&error)) == Ok(true);
+        if !stops() {
+            watch.events.finished(is_ok);
+        }
+        next = watch.edits.next(&watch.inputs, &stops);
+    }
+    watch.events.stopped();
+    Ok(Exit::Ok)
+}
+
+struct Watch<'a> {
+    args: &'a WatchArgs,
+    events: Events<'a>,
+    root: PathBuf,
+    workspace: Workspace,
+    edits: Edits,
+    inputs: Inputs,
+    tests: Retests,
+    runs: Reruns,
+    interrupt: Arc<AtomicBool>,
+}
+
+impl Watch<'_> {
+    /// Returns whether the workspace is free of errors, and all tests and runs have succeeded.
+    fn round(&mut self) -> Result<bool, CommandError> {
+        let report = self.workspace.check(workspace::engine)?;
+        self.events.checked(&report);
+        let start = Instant::now();
+        self.inputs.extend(&self.workspace, std::iter::empty());
+        let selection = Selection::select(&self.workspace, &self.args.names);
+        let tested = self.tests.round(&self.workspace, &*workspace::engine(), &report, selection, |suite, tests| {
+            let mut results = Vec::new();
+            for some in tests.chunks(TESTS_AT_ONCE * rayon::current_num_threads()).take_while(|_| !self.interrupt.load(Relaxed)) {
+                results.extend(suite.run_all(some, Repeat::Times(1)).into_iter().inspect(|result| self.events.test(result)));
+            }
+            (results, !self.edits.are_waiting(&self.inputs))
+        })?;
+        let Some(tested) = tested.ok().filter(|_| !self.interrupt.load(Relaxed)) else { return Ok(false) };
+        self.events.tested(&tested, start);
+        // What an earlier version of the workspace has read or written no longer counts.
+        self.inputs = Inputs::default();
+        self.inputs.extend(&self.workspace, self.tests.data());
+        let has_run = !self.args.run || self.run(&report)?;
+        Ok(has_run && tested.is_ok() && !report.has_errors())
+    }
+
+    /// Returns whether all runs have succeeded. The others are tried again in the next round.
+    fn run(&mut self, report: &Report) -> Result<bool, CommandError> {
+        if !self.args.yes {
+            runs::check_environment(&self.workspace)?;
+        }
+        let selection = Selection::select(&self.workspace, &self.args.names)?;
+        let mut pipelines = self.runs.due(&self.workspace, &*workspace::engine(), report, &selection)?;
+        pipelines.retain(|pipeline| {
+            let Some(obstacle) = runs::obstacle(pipeline, &self.workspace, self.args.yes) else { return true };
+            self.events.not_run(&pipeline.slug, &obstacle);
+            self.runs.done(&pipeline.slug);
+            false
+        });
+        if pipelines.is_empty() {
+            return Ok(true);
+        }
+        pipelines.iter().flat_map(|pipeline| &pipeline.alerts).for_each(|alert| self.inputs.add_output(&self.workspace, &alert.target));
+        let options = RunOptions { interrupt: Arc::clone(&self.interrupt), ..RunOptions::new(&self.root) };
+        let failed = runs::run(&pipelines, &self.workspace, options, &self.events)?;
+        pipelines.iter().filter(|pipeline| !failed.contains(&pipeline.slug)).for_each(|pipeline| self.runs.done(&pipeline.slug));
+        Ok(failed.is_empty())
+    }
+}

@@ -1,0 +1,84 @@
+//! The runs of `runi watch --run`, and what they may write without `--yes`.
+
+use super::events::Events;
+use crate::commands::run::{print_swept, reason};
+use crate::comparison;
+use crate::error::CommandError;
+use crate::intervals::{IntervalArgs, Schedule};
+use crate::shell::Tone;
+use crate::workspace;
+use runi_engine::run::RunOptions;
+use runi_engine::runner::{Event, run_all};
+use runi_engine::sink::sweep;
+use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
+use runi_model::ir::{NodeKind, Pipeline, scheme};
+use runi_model::record::RunStatus;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// Refuses an environment whose outputs other people may read. `RUNI_ENV` can select it unnoticed, and so can an edit of `Runi.toml`.
+pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandError> {
+    let environment = workspace.environment();
+    if environment.outputs.is_some() || environment.name == DEFAULT_ENVIRONMENT && environment.base.is_none() {
+        return Ok(());
+    }
+    let name = &environment.name;
+    Err(CommandError::usage(format!("each edit would replace outputs of the environment `{name}`, which may be production"))
+        .hint(format!("use an environment with a place of its own: `base = \"{name}\"` and `outputs = \"dev/me\"` in Runi.toml"))
+        .hint("or add `--yes`, if each edit should do this"))
+}
+
+/// Why an edit must not start a scenario.
+pub(super) fn obstacle(pipeline: &Pipeline, workspace: &Workspace, is_confirmed: bool) -> Option<String> {
+    let slug = &pipeline.slug;
+    if pipeline.stream.is_some() {
+        return Some(format!("`{slug}`: it is a stream; `runi run {slug}` continues it"));
+    }
+    // A place of its own takes all outputs of an environment, but not its alerts.
+    let sinks = pipeline.sinks.iter().filter(|_| workspace.environment().outputs.is_none()).map(|sink| ("writes", &sink.location.path));
+    let mut targets = sinks.chain(pipeline.alerts.iter().map(|alert| ("sends alerts to", &alert.target)));
+    let (verb, _) = targets.find(|(_, path)| {
+        !is_confirmed && (scheme(path).is_some() || Path::new(path).has_root() || path.split('/').any(|name| name == ".."))
+    })?;
+    Some(format!("`{slug}`: it {verb} a place outside of the workspace; `--yes` allows this"))
+}
+
+/// Runs the pipelines, and returns the slugs of those that have failed or could not start.
+pub(super) fn run(
+    pipelines: &[Pipeline],
+    workspace: &Workspace,
+    mut options: RunOptions,
+    events: &Events<'_>,
+) -> Result<BTreeSet<String>, CommandError> {
+    options.connectors = workspace::connectors(workspace, &options.root);
+    print_swept(&sweep(&options.root, &options.connectors)?, events.shell);
+    options.project.clone_from(&workspace.manifest().name);
+    options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
+    // The last interval is done, but with other code or other rows. A scenario that reads its own output would count the same rows twice.
+    let mut nodes = pipelines.iter().flat_map(|pipeline| &pipeline.nodes);
+    options.anew = !nodes.any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
+    let mut schedule = Schedule::new(pipelines, &options);
+    let pipelines = schedule.missing(&IntervalArgs { start: None, end: None }, comparison::now(), events.shell)?;
+    let mut failed = BTreeSet::new();
+    run_all(&pipelines, &options, true, &mut |event| match event {
+        Event::Started { pipeline, .. } => schedule.start(pipeline),
+        Event::Finished(outcome) => {
+            events.run(outcome);
+            let noted = schedule.note(&outcome.record).map_err(|error| events.error(&error.into()));
+            if outcome.record.status == RunStatus::Succeeded && noted.is_ok() {
+                failed.remove(&outcome.record.slug);
+            } else {
+                failed.insert(outcome.record.slug.clone());
+            }
+        }
+        Event::Waiting { pipeline, wait } => {
+            let wait = runi_model::scalar::Duration { ms: wait.as_millis() as u64 };
+            events.shell.status(Tone::Warn, "Retry", &format!("`{}` in {wait}", pipeline.slug));
+        }
+        Event::NotRun(scenario) => {
+            events.not_run(&scenario.slug, &reason(scenario));
+            failed.insert(scenario.slug.clone());
+        }
+    })?;
+    Ok(failed)
+}

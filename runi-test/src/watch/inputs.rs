@@ -1,0 +1,81 @@
+//! Tells the files whose changes are edits from all others.
+
+use globset::GlobSet;
+use runi_lang::workspace::{Workspace, lock};
+use runi_model::glob::{is_glob, matcher, parents, trim_path};
+use runi_model::name::MANIFEST;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// The files that a workspace reads and does not write.
+///
+/// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace would start one round after the other.
+#[derive(Debug, Default)]
+pub struct Inputs {
+    read: Places,
+    written: Places,
+}
+
+impl Inputs {
+    /// Adds the places of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
+    pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
+        data.for_each(|path| self.read.add(workspace, path));
+        for (_, scenario) in workspace.scenarios() {
+            scenario.sources.iter().for_each(|source| self.read.add(workspace, &source.path));
+            scenario.sinks.iter().for_each(|sink| self.written.add(workspace, &sink.path));
+        }
+        workspace.environment().outputs.iter().for_each(|place| self.written.add(workspace, place));
+    }
+
+    /// Adds another place that runs write to.
+    pub fn add_output(&mut self, workspace: &Workspace, path: &str) {
+        self.written.add(workspace, path);
+    }
+
+    /// `path` is relative to the workspace.
+    #[must_use]
+    pub fn contains(&self, path: &str) -> bool {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        if [MANIFEST, lock::FILE].contains(&path) || [".gitignore", ".ignore"].contains(&name) {
+            return true;
+        }
+        let is_code = [".dsl", ".contract", ".herd"].iter().any(|extension| name.ends_with(extension));
+        !is_temporary(path, name) && (is_code || self.read.has(path) && !self.written.has(path))
+    }
+}
+
+/// Whether an editor, a download or a run has made the file for a short time. Vim creates `4913` to test a directory.
+fn is_temporary(path: &str, name: &str) -> bool {
+    let ends = ["~", ".swp", ".tmp", ".bak", ".part", ".crdownload", "___jb_tmp___", "___jb_old___"];
+    name.starts_with(['.', '#'])
+        || name.starts_with("~$")
+        || name == "4913"
+        || path.contains(".runi-tmp")
+        || ends.iter().any(|end| name.ends_with(end))
+}
+
+/// Files, directories, globs and tables of database files.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    paths: BTreeSet<String>,
+    globs: BTreeMap<String, Option<GlobSet>>,
+}
+
+impl Places {
+    pub(super) fn add(&mut self, workspace: &Workspace, path: &str) {
+        let inside = workspace.root().and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str()).unwrap_or(path);
+        let path = trim_path(inside).replace("${start}", "*").replace("${end}", "*");
+        if is_glob(&path) {
+            self.globs.entry(path.clone()).or_insert_with(|| matcher(&path));
+        }
+        self.paths.insert(path);
+    }
+
+    pub(super) fn has(&self, file: &str) -> bool {
+        let is_named = |path: &str| self.paths.contains(path) || self.globs.values().flatten().any(|glob| glob.is_match(path));
+        // The path of a table goes on after that of its database file.
+        let tables = format!("{file}/");
+        let has_table = self.paths.range(tables.clone()..).next().is_some_and(|path| path.starts_with(&tables));
+        has_table || self.paths.contains(".") || is_named(file) || parents(file).any(is_named)
+    }
+}

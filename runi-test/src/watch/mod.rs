@@ -1,0 +1,11 @@
+//! Finds what an edit touches, from one round of `runi watch` to the next.
+//!
+//! Nothing here waits or prints. The caller learns about changes, checks the workspace, and runs what these types choose.
+
+mod inputs;
+mod reruns;
+mod retests;
+
+pub use inputs::Inputs;
+pub use reruns::Reruns;
+pub use retests::{Retests, Tested};

@@ -1,0 +1,77 @@
+//! The scenarios that have to run again.
+
+use super::inputs::Places;
+use crate::fingerprint::Fingerprint;
+use crate::suite::Selection;
+use runi_lang::select::SelectError;
+use runi_lang::workspace::index::Digest;
+use runi_lang::workspace::{Report, Workspace};
+use runi_model::ir::Pipeline;
+use runi_model::sql::SqlEngine;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A scenario is due if its compiled form or a file that it reads has changed. It stays due until it is [done](Self::done).
+#[derive(Debug, Default)]
+pub struct Reruns {
+    features: BTreeMap<String, Digest>,
+    /// By slug.
+    scenarios: BTreeMap<String, Option<Fingerprint>>,
+    due: BTreeSet<String>,
+    /// The edits since the last round without errors.
+    edited: BTreeSet<String>,
+}
+
+impl Reruns {
+    /// Notes changed files, by their paths in the workspace.
+    pub fn note(&mut self, paths: &BTreeSet<String>) {
+        self.edited.extend(paths.iter().cloned());
+    }
+
+    /// The selected scenarios that are due or read from one that is, in the order of their runs. At first, all are due. The workspace must be
+    /// free of errors, except for missing data.
+    ///
+    /// # Errors
+    /// The scenarios form a cycle.
+    pub fn due(
+        &mut self,
+        workspace: &Workspace,
+        engine: &dyn SqlEngine,
+        report: &Report,
+        selection: &Selection,
+    ) -> Result<Vec<Pipeline>, SelectError> {
+        let digests = workspace.feature_digests();
+        let stale = digests.iter().filter(|(path, digest)| self.features.get(**path) != Some(*digest)).map(|(path, _)| *path).collect();
+        for pipeline in workspace.runnable_in(engine, report, &stale).pipelines {
+            let fingerprint = Fingerprint::of_scenario(&pipeline);
+            if self.scenarios.insert(pipeline.slug.clone(), fingerprint) != Some(fingerprint) || fingerprint.is_none() {
+                self.due.insert(pipeline.slug);
+            }
+        }
+        self.features = digests.into_iter().map(|(path, digest)| (path.to_owned(), digest)).collect();
+        let (edited, mut slugs) = (std::mem::take(&mut self.edited), BTreeSet::new());
+        for (_, scenario) in workspace.scenarios() {
+            let mut read = Places::default();
+            scenario.sources.iter().for_each(|source| read.add(workspace, &source.path));
+            if edited.iter().any(|path| read.has(path)) {
+                self.due.insert(scenario.slug.clone());
+            }
+            // A draft has no sources, and nothing to run.
+            slugs.extend((!scenario.sources.is_empty()).then_some(scenario.slug.as_str()));
+        }
+        self.scenarios.retain(|slug, _| slugs.contains(slug.as_str()));
+        self.due.retain(|slug| slugs.contains(slug.as_str()) && selection.has_scenario(slug));
+        if self.due.is_empty() {
+            return Ok(Vec::new());
+        }
+        let selectors: Vec<String> = self.due.iter().map(|slug| format!("{slug}+")).collect();
+        let mut pipelines = workspace.runnable(engine, report, &selectors, true)?.pipelines;
+        pipelines.retain(|pipeline| selection.has_scenario(&pipeline.slug));
+        self.due.extend(pipelines.iter().map(|pipeline| pipeline.slug.clone()));
+        Ok(pipelines)
+    }
+
+    /// Notes that a scenario need not run again until an edit touches it.
+    pub fn done(&mut self, slug: &str) {
+        self.due.remove(slug);
+    }
+}
