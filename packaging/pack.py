@@ -19,6 +19,8 @@ PLATFORMS = {
     "aarch64-unknown-linux-gnu": "manylinux_2_35_aarch64",
     "aarch64-apple-darwin": "macosx_14_0_arm64",
 }
+# Only rows need other packages.
+EXTRAS = {"arrow": ["pyarrow>=19"], "pandas": ["pyarrow>=19", "pandas>=2.2"], "polars": ["pyarrow>=19", "polars>=1"]}
 
 
 def version():
@@ -37,15 +39,21 @@ def archive(files):
     return packed.getvalue()
 
 
-def wheel(binary, target):
-    """The name and the content of a wheel that installs the binary as a script."""
+def wheel(binary, target, compression=zipfile.ZIP_DEFLATED):
+    """The name and the content of a wheel that installs the package in `python`, and the binary as a script."""
     name = f"runi-{version()}"
     platform = PLATFORMS[target]
+    extras = ""
+    for extra, packages in EXTRAS.items():
+        extras += f"Provides-Extra: {extra}\n" + "".join(f'Requires-Dist: {package}; extra == "{extra}"\n' for package in packages)
     metadata = (
         f"Metadata-Version: 2.1\nName: runi\nVersion: {version()}\nSummary: Check, test and run data pipelines\n"
-        f"License: Apache-2.0\nProject-URL: Repository, https://github.com/runink-org/runi\nDescription-Content-Type: text/markdown\n\n"
+        f"License: Apache-2.0\nProject-URL: Repository, https://github.com/runink-org/runi\nRequires-Python: >=3.10\n"
+        f"{extras}Classifier: Typing :: Typed\nDescription-Content-Type: text/markdown\n\n"
     )
+    package = sorted([*ROOT.glob("python/runi/*.py"), ROOT / "python/runi/py.typed"])
     files = [
+        *((f"runi/{path.name}", 0o644, path.read_bytes()) for path in package),
         (f"{name}.data/scripts/runi", 0o755, binary),
         (f"{name}.dist-info/METADATA", 0o644, metadata.encode() + (ROOT / "README.md").read_bytes()),
         (f"{name}.dist-info/WHEEL", 0o644, f"Wheel-Version: 1.0\nGenerator: runi\nRoot-Is-Purelib: false\nTag: py3-none-{platform}\n".encode()),
@@ -57,11 +65,11 @@ def wheel(binary, target):
         record += f"{path},sha256={digest},{len(content)}\n"
     files.append((f"{name}.dist-info/RECORD", 0o644, f"{record}{name}.dist-info/RECORD,,\n".encode()))
     packed = io.BytesIO()
-    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
+    with zipfile.ZipFile(packed, "w") as archive:
         for path, mode, content in files:
             entry = zipfile.ZipInfo(path, (1980, 1, 1, 0, 0, 0))
             entry.external_attr = (0o100000 | mode) << 16
-            entry.compress_type = zipfile.ZIP_DEFLATED
+            entry.compress_type = compression
             archive.writestr(entry, content)
     return f"{name}-py3-none-{platform}.whl", packed.getvalue()
 

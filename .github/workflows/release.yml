@@ -38,6 +38,9 @@ jobs:
       - run: |
           target/release/runi init orders
           target/release/runi -C orders run
+          python3 -m venv venv
+          venv/bin/pip install --no-index dist/*.whl
+          venv/bin/python -c 'import runi; runi.test(directory="orders")'
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.repeated && 'repeated' || format('dist-{0}', matrix.target) }}
