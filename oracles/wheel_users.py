@@ -143,6 +143,7 @@ class Errors(Case):
         self.workspace(1)
         self.assertIn("did you mean `copy`?", str(self.fails(runi.UsageError, runi.run, "cpoy")))
         self.fails(runi.UsageError, runi.run, "--help")
+        self.assertIn("has an `@interval`", str(self.fails(runi.UsageError, runi.run, start=datetime.datetime(2026, 1, 5, 10))))
         self.write("rows.jsonl", '{"id":"one"}\n')
         error = self.fails(runi.RunError, runi.run)
         self.assertEqual((error.code[:3], error.exit_code, error.result["copy"].status), ("E08", 1, "failed"))
@@ -158,7 +159,12 @@ class Errors(Case):
         server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         self.enterContext(unittest.mock.patch.dict(os.environ, NO_PROXY="*"))
         self.write("features/rows.dsl", FEATURE.replace("${file}", f"http://127.0.0.1:{server.getsockname()[1]}/rows.jsonl"))
-        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
+
+        def interrupt_once(*_):
+            signal.signal(signal.SIGINT, lambda *_: None)
+            raise KeyboardInterrupt
+
+        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, interrupt_once))
         real_wait, stop = subprocess.Popen.wait, subprocess.Popen.terminate
         waits, stopped, processes = threading.Event(), threading.Event(), []
 
@@ -175,8 +181,11 @@ class Errors(Case):
             # The run waits for this answer, so it cannot end earlier.
             with server.accept()[0] as connection:
                 waits.wait()
-                signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-                stopped.wait(120)
+                # Python misses a signal that arrives just before it blocks, until the next one arrives.
+                for _ in range(1200):
+                    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+                    if stopped.wait(0.1):
+                        break
                 connection.sendall(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")
             server.close()
 

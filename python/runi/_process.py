@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import IO, Any
 
@@ -35,7 +36,14 @@ def program() -> Path:
 def options(**values: object) -> list[str]:
     """Options of the command line. Those with `None` or `False` are left out."""
     given = {name.replace("_", "-"): value for name, value in values.items() if value is not None and value is not False}
-    return [f"--{name}" if value is True else f"--{name}={value}" for name, value in given.items()]
+    return [f"--{name}" if value is True else f"--{name}={text(value)}" for name, value in given.items()]
+
+
+def text(value: object) -> str:
+    """A `datetime` becomes its hour. Intervals are in UTC, and so is a time without a zone."""
+    if isinstance(value, datetime):
+        return (value.astimezone(timezone.utc) if value.tzinfo else value).strftime("%Y-%m-%dT%H")
+    return str(value)
 
 
 @dataclass(frozen=True)

@@ -8,6 +8,7 @@ use arrow::ipc::reader::FileReader;
 use arrow::ipc::writer::FileWriter;
 use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, run};
+use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{
     ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, Route, SinkColumn, SinkNode, SourceNode,
@@ -20,10 +21,13 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
 
 /// What sensitive cells look like.
 const HIDDEN: &str = "***";
+/// The label of the pipelines from [`reader_of`]. A scenario cannot have it.
+const READS_OUTPUT: &str = "reads an output";
 
 /// Returns at most `limit` rows of a source or a step. Sensitive columns contain `***`. Nothing is published or recorded.
 ///
@@ -47,39 +51,57 @@ pub fn write_arrow(
     options: &RunOptions,
     out: impl Write,
 ) -> Result<(), EngineError> {
-    let (_directory, path) = write(pipeline, node, limit, options)?;
+    let (directory, path) = write(pipeline, node, limit, options)?;
     let file = File::open(&path).map_err(EngineError::io("read", &path))?;
+    // The copy can wait for its reader. If the process is killed then, the rows must not stay on the disk.
+    drop(directory);
     let copy = || {
-        let mut reader = FileReader::try_new(file, None)?;
+        let reader = FileReader::try_new(file, None)?;
         let mut writer = FileWriter::try_new(out, &reader.schema())?;
-        reader.try_for_each(|batch| writer.write(&batch?))?;
-        writer.finish()
+        for batch in reader {
+            // Without its end, nobody takes the file for a complete one.
+            if options.interrupt.load(Relaxed) {
+                return Ok(false);
+            }
+            writer.write(&batch?)?;
+        }
+        writer.finish().map(|()| true)
     };
     match copy() {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(EngineError::Interrupted),
         // The reader has stopped reading.
         Err(ArrowError::IoError(_, error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         Err(ArrowError::IoError(_, error)) => Err(EngineError::io("write", "standard output")(error)),
-        copied => copied.map_err(EngineError::engine("cannot show the rows")),
+        Err(error) => Err(EngineError::engine("cannot show the rows")(error)),
     }
 }
 
-/// A pipeline whose only node reads what a sink has written.
+/// A pipeline whose only node reads what the sink at a position has written. `None` if the sink does not exist.
 ///
-/// A column with a mask counts as sensitive, too, because the output may be older than the mask.
+/// A column with a mask counts as sensitive, too, because the output may be older than the mask. So does a column that another
+/// scenario labels, because a sink can name any file, such as a source with personal data.
 #[must_use]
-pub fn reader_of(pipeline: &Pipeline, sink: &SinkNode) -> Pipeline {
+pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Option<Pipeline> {
+    let sink = pipeline.sinks.get(at)?;
     let fields = sink.columns.iter().map(|column| Field::new(&column.name, column.ty.clone())).collect();
     // A row that does not fit must not be left out silently.
-    let contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new(&sink.name) };
+    let mut contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new(&sink.name) };
     let mut sensitive = pipeline.nodes.get(sink.input.index()).map(|node| node.sensitive.clone()).unwrap_or_default();
     sensitive.extend(sink.contract.iter().flat_map(|binding| binding.contract.sensitive_fields()));
     sensitive.extend(sink.columns.iter().filter(|column| column.mask.is_some()).map(|column| column.name.clone()));
+    sensitive.extend(workspace.sensitive_in_output(&pipeline.slug, at, &contract)?);
+    // With labels, the errors of the source do not quote a header, which may be a row.
+    for field in contract.fields.iter_mut().filter(|field| sensitive.contains(&field.name)) {
+        field.sensitivity.pii = Some("other".to_owned());
+    }
     let schema = contract.schema();
     let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
     let source = SourceNode { location: sink.location.clone(), contract, only_new: false, since: None, previous: false };
     let (name, kind, origin) = (sink.name.clone(), NodeKind::Source(source), sink.origin.clone());
     let nodes = vec![Node { id: NodeId(0), name, schema, kind, contract: None, sensitive, origin }];
-    Pipeline { nodes, ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone()) }
+    let labels = vec![READS_OUTPUT.to_owned()];
+    Some(Pipeline { nodes, labels, ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone()) })
 }
 
 /// Writes the rows to an Arrow file in a temporary directory.
@@ -132,5 +154,17 @@ fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOp
         variables: pipeline.variables.clone(),
         ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
     };
-    run(&shown, &RunOptions { recorded: false, workers, ..options.clone() }).error.map_or(Ok((dir, path.into())), Err)
+    let outcome = run(&shown, &RunOptions { recorded: false, workers, ..options.clone() });
+    if let Some(error) = outcome.error {
+        return Err(error);
+    }
+    // A source quarantines malformed records under every policy.
+    if let NodeKind::Source(source) = &node.kind
+        && pipeline.labels.iter().any(|label| label == READS_OUTPUT)
+        && outcome.record.stages.iter().any(|stage| stage.quarantined > 0)
+    {
+        let message = "has malformed records, so something else has written it; run the scenario again".to_owned();
+        return Err(EngineError::BadInput { source_name: node.name.clone(), file: source.location.path.clone(), message });
+    }
+    Ok((dir, path.into()))
 }

@@ -1,6 +1,6 @@
 //! `runi show`: prints the rows of a source, a step or an output.
 
-use super::run::interrupt_flag;
+use super::run::{exit_when_overdue, interrupt_flag};
 use crate::cli::Global;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
@@ -15,6 +15,7 @@ use runi_model::interval::Interval;
 use runi_model::ir::{Format, Pipeline, Route};
 use runi_test::capture::CaptureError;
 use runi_test::view;
+use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
@@ -78,7 +79,11 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
             let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
             return Err(error.hint(format!("`runi show {}.{}` computes its rows", pipeline.slug, pipeline.node_name(sink.input))));
         }
-        sink => sink.map(|sink| view::reader_of(pipeline, sink)),
+        Some(_) => {
+            let reader = view::reader_of(&workspace, pipeline, at);
+            Some(reader.ok_or_else(|| CommandError::problems(format!("cannot tell which columns of `{step}` are sensitive")))?)
+        }
+        None => None,
     };
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
     let Some(node) = pipeline.nodes.get(at) else { return Ok(Exit::Usage) };
@@ -86,9 +91,10 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     options.connectors = workspace::connectors(&workspace, &options.root);
     options.secrets = workspace::secrets(&workspace, std::iter::empty());
     let limit = (!args.all).then_some(args.limit as usize);
+    // After a signal, the temporary file with the rows has to be removed.
+    options.interrupt = interrupt_flag();
+    exit_when_overdue(Arc::clone(&options.interrupt));
     if args.format == RowFormat::Arrow {
-        // After a signal, the temporary file with the rows has to be removed.
-        options.interrupt = interrupt_flag();
         view::write_arrow(pipeline, node, limit, &options, shell.binary_stdout()?)?;
         return Ok(Exit::Ok);
     }
@@ -129,6 +135,9 @@ fn find<'p>(pipelines: &'p [Pipeline], step: &str, is_output: bool) -> Result<(&
         [] => {
             let (one, all) = if is_output { ("a sink", "sinks") } else { ("a source or a step", "steps") };
             let error = CommandError::usage(format!("no scenario has {one} `{step}`"));
+            if !is_output && pipelines.iter().flat_map(|pipeline| &pipeline.sinks).any(|sink| sink.name == step) {
+                return Err(error.hint(format!("`{step}` is a sink; add `--output` to read what it has written")));
+            }
             Err(match nearest(step, pipelines.iter().flat_map(names)) {
                 Some(similar) => error.hint(format!("did you mean `{similar}`?")),
                 None => error.hint(format!("`runi compile --emit plan` lists all {all}")),

@@ -47,6 +47,29 @@ fn an_output_is_read_with_its_types_and_without_sensitive_values() {
     assert_eq!(rows["id"].as_primitive::<Int64Type>().values().to_vec(), (0..30).collect::<Vec<i64>>());
     assert!(rows["email"].as_string::<i32>().iter().all(|email| email == Some("***")));
     space.runi(&["show", "bad", "--output"]).exits(2).stderr_has(&["is a quarantine"]);
+    space.runi(&["show", "bad"]).exits(2).stderr_has(&["add `--output`"]);
+    space.write("out/all.csv", "id,amount,email\n1,1,a@b.co,more\n2,1,\n");
+    space.runi(&["show", "order", "--output"]).exits(1).stderr_has(&["has malformed records"]);
+    space.write("out/all.csv", "1,a@b.co,a@b.co\n");
+    let done = space.runi(&["show", "order", "--output"]).exits(1);
+    assert!(!done.stderr.contains("a@b.co"), "{}", done.stderr);
+}
+
+#[test]
+fn a_sink_that_names_a_sensitive_source_does_not_reveal_it() {
+    let space = space();
+    space.write("contracts/open.contract", "Contract: Open\n  @version(1.0.0)\n  @owner(shop)\n  id string\n  email string\n");
+    space.write("open.csv", "id,email\n");
+    let shown = |arguments: &str| {
+        let source = "@source(type=csv, path=\"open.csv\", contract=Open)";
+        let sinks = format!("@sink(type=csv, path=\"out/open.csv\")\n  @sink(type=csv, path=\"orders.csv\", name=peek{arguments})");
+        space.write("features/peek.dsl", format!("Feature: Peek\n\nScenario: peek\n  {source}\n  {sinks}\n"));
+        space.runi(&["show", "peek.peek", "--output", "--format", "json"]).exits(0).array().swap_remove(0)
+    };
+    assert_eq!(shown(""), json!({ "id": "1", "email": "***" }));
+    // In another layout, any column can get the addresses.
+    space.write("orders.csv", "id;email\na@b.co;1\n");
+    assert_eq!(shown(", delimiter=\";\""), json!({ "id": "***", "email": "***" }));
 }
 
 #[test]

@@ -54,7 +54,11 @@ struct Round(Vec<Value>);
 
 impl Watcher {
     fn start(space: &Space, more: &[&str]) -> Self {
-        let mut child = space.command(&[&["watch", "--format", "json"], more].concat()).stdout(Stdio::piped()).spawn().unwrap();
+        Self::of(&mut space.command(&[&["watch", "--format", "json"], more].concat()))
+    }
+
+    fn of(command: &mut std::process::Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let (output, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
         std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Self(child, lines)
@@ -160,6 +164,22 @@ fn polling_tests_after_edits_of_goldens_and_settings_until_a_signal() {
     assert!(std::process::Command::new("sh").args(["-c", &format!("kill -INT {}", watcher.0.id())]).status().unwrap().success());
     watcher.until("stopped");
     assert!(watcher.0.wait().unwrap().success() && !space.exists("out"));
+}
+
+#[cfg(unix)]
+#[test]
+fn its_own_log_is_not_an_edit_but_a_named_backup_is() {
+    let space = space();
+    space.write("features/others.dsl", OTHERS.replace("apart.csv\", contract=Row) as", "apart.bak\", contract=Row) as"));
+    space.write("apart.bak", "n\n7\n");
+    let mut log = std::fs::File::create(space.path("in/watch.log")).unwrap();
+    let watcher = Watcher::of(space.command(&["watch", "--format", "json"]).stderr(log.try_clone().unwrap()));
+    watcher.round().is(&[], &[], true);
+    std::io::Write::write_all(&mut log, b"a line\n").unwrap();
+    save(&space, "in/a.csv", "n\n10\n");
+    watcher.round().is(&["in/a.csv"], &[], true);
+    save(&space, "apart.bak", "n\n70\n");
+    watcher.round().is(&["apart.bak"], &[], true);
 }
 
 #[test]

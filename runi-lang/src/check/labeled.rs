@@ -4,12 +4,13 @@
 //! lower case on a file system that ignores case. The labels have to be found through all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
+use super::column_match::ColumnMatch;
 use super::file_set::{FileSet, fold_case};
 use super::glob::{alternatives, directory_prefix};
 use super::labels::{Label, labels_of};
 use super::sinks::CheckedSink;
 use globset::GlobSet;
-use runi_model::contract::Field;
+use runi_model::contract::{Contract, Field};
 use runi_model::glob::{is_glob, literal_prefix, matcher};
 use runi_model::ir::{RecordFormat, path_in_place};
 use runi_model::sql::MaskSet;
@@ -270,6 +271,17 @@ impl<'f> SensitiveColumns<'f> {
     pub fn of(&self, source: &EndpointFacts) -> BTreeSet<String> {
         let others = self.sources.sharing_files_with(source).into_iter().chain(self.sinks.read_by(source)).map(|other| other.facts);
         others.chain([source]).flat_map(|source| &source.labeled).map(|column| column.name.clone()).collect()
+    }
+
+    /// The fields of `contract` that may get sensitive values if it reads the files of a sink. Until the sink has run, they have other data.
+    #[must_use]
+    pub fn of_output(&self, sink: &EndpointFacts, contract: &Contract) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for other in self.sources.sharing_files_with(sink).into_iter().chain(self.sinks.read_by(sink)).map(|other| other.facts) {
+            let matching = if other.has_raw_records { ColumnMatch::Unknown } else { ColumnMatch::of(other.format, sink.format) };
+            names.extend(other.labeled.iter().flat_map(|column| matching.fields(column, contract)).map(|field| field.name.clone()));
+        }
+        names
     }
 }
 

@@ -11,6 +11,7 @@ use crate::lower::{Items, Model, read_model};
 use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
+use runi_model::contract::Contract;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
@@ -26,6 +27,16 @@ impl Workspace {
     /// When a selector matches nothing, or when the selection has a cycle.
     pub fn pipelines(&self, engine: &dyn SqlEngine, selectors: &[String]) -> Result<Vec<Pipeline>, SelectError> {
         Ok(self.build(engine, &self.select(selectors)?))
+    }
+
+    /// The fields of `contract` that may get sensitive values if it reads what a sink holds, by the labels of all scenarios. The sink is
+    /// given by its position in its scenario. `None` if it does not exist.
+    #[must_use]
+    pub fn sensitive_in_output(&self, slug: &str, sink: usize, contract: &Contract) -> Option<BTreeSet<String>> {
+        let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
+        let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
+        let sink = all.iter().find(|(_, facts)| facts.slug == slug)?.1.sinks.get(sink)?;
+        Some(SensitiveColumns::new(&all, &links).of_output(sink, contract))
     }
 
     /// The selected scenarios and the paths of their files, in the order of [`select`].

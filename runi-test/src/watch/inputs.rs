@@ -40,7 +40,8 @@ impl Inputs {
             return true;
         }
         let is_code = [".dsl", ".contract", ".herd"].iter().any(|extension| name.ends_with(extension));
-        !is_temporary(path, name) && (is_code || self.read.has(path) && !self.written.has(path))
+        // A source can name a file such as `orders.bak`.
+        (self.read.paths.contains(path) || !is_temporary(path, name)) && (is_code || self.read.has(path) && !self.written.has(path))
     }
 }
 

@@ -5,6 +5,7 @@
 use crate::changes::{Changes, walk};
 use runi_test::watch::Inputs;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -57,12 +58,31 @@ impl Edits {
 
 fn list(root: &Path) -> Listing {
     let mut files = Listing::new();
+    let is_log = own_logs();
     walk(root, |entry, is_directory| {
-        if !is_directory && let (Ok(path), Ok(file)) = (entry.path().strip_prefix(root), entry.metadata()) {
+        if !is_directory
+            && let (Ok(path), Ok(file)) = (entry.path().strip_prefix(root), entry.metadata())
+            && !is_log(&file)
+        {
             files.insert(path.to_string_lossy().replace('\\', "/"), (file.len(), file.modified().ok()));
         }
     });
     files
+}
+
+/// Tells whether this process prints to a file. If the glob of a source matches it, each round would start the next one.
+#[cfg(unix)]
+fn own_logs() -> impl Fn(&Metadata) -> bool {
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::MetadataExt;
+    let streams = [std::io::stdout().as_fd().try_clone_to_owned(), std::io::stderr().as_fd().try_clone_to_owned()];
+    let logs: Vec<Metadata> = streams.into_iter().filter_map(|stream| std::fs::File::from(stream.ok()?).metadata().ok()).collect();
+    move |file: &Metadata| logs.iter().any(|log| (log.dev(), log.ino()) == (file.dev(), file.ino()))
+}
+
+#[cfg(not(unix))]
+fn own_logs() -> impl Fn(&Metadata) -> bool {
+    |_: &Metadata| false
 }
 
 fn changed(old: &Listing, new: &Listing, inputs: &Inputs) -> BTreeSet<String> {

@@ -12,7 +12,7 @@ use runi_engine::runner::{Event, run_all};
 use runi_engine::sink::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::ir::{NodeKind, Pipeline, scheme};
-use runi_model::record::RunStatus;
+use runi_model::record::{NotWritten, RunStatus};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -51,13 +51,23 @@ pub(super) fn run(
     events: &Events<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
     options.connectors = workspace::connectors(workspace, &options.root);
-    print_swept(&sweep(&options.root, &options.connectors)?, events.shell);
+    let swept = sweep(&options.root, &options.connectors)?;
+    print_swept(&swept, events.shell);
+    // As in `runi run`, somebody gets to look at the changed outputs before they are overwritten.
+    if swept.publishes.refused.iter().any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. })) {
+        return Err(CommandError::problems("something else has changed the outputs of a run that was killed")
+            .hint("look at them; the next edit overwrites them"));
+    }
     options.project.clone_from(&workspace.manifest().name);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
     // The last interval is done, but with other code or other rows. A scenario that reads its own output would count the same rows twice.
-    let mut nodes = pipelines.iter().flat_map(|pipeline| &pipeline.nodes);
-    options.anew = !nodes.any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
-    let mut schedule = Schedule::new(pipelines, &options);
+    let reads_itself =
+        |pipeline: &Pipeline| pipeline.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
+    options.anew = !pipelines.iter().any(reads_itself);
+    // Such a scenario without intervals must not keep the intervals of the others from running.
+    let anew = !pipelines.iter().any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
+    let planning = RunOptions { anew, ..options.clone() };
+    let mut schedule = Schedule::new(pipelines, &planning);
     let pipelines = schedule.missing(&IntervalArgs { start: None, end: None }, comparison::now(), events.shell)?;
     let mut failed = BTreeSet::new();
     run_all(&pipelines, &options, true, &mut |event| match event {
