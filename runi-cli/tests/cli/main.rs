@@ -78,6 +78,7 @@ mod tests_in_ci;
 mod trades;
 mod trust;
 mod variables;
+mod watch;
 mod web;
 mod workflows;
 
