@@ -20,6 +20,22 @@ const HIDDEN: &str = "***";
 /// # Errors
 /// The run fails, or the rows are too large.
 pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions) -> Result<Table, CaptureError> {
+    let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
+    let path = dir.path().join("rows.arrow").to_string_lossy().replace('\\', "/");
+    // The nodes are in topological order.
+    let nodes = pipeline.nodes.iter().take(node.id.index() + 1).cloned().collect();
+    let shown = masked(pipeline, nodes, node, limit, Location::new(path.clone(), Format::Arrow));
+    if let Some(error) = run(&shown, &RunOptions { recorded: false, ..options.clone() }).error {
+        return Err(error.into());
+    }
+    let (schema, batches) = read_output(Path::new(&path))?;
+    Table::from_batches(&schema, &batches)
+        .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message }.into())
+}
+
+/// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`. Sensitive columns contain `***`.
+#[must_use]
+pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: usize, location: Location) -> Pipeline {
     let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
     let column = |name: &str| {
         let quoted = quote_name(name);
@@ -30,7 +46,7 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
     schema.columns.iter_mut().filter(|column| is_hidden(&column.name)).for_each(|column| column.ty = DataType::String);
     let written = |Column { name, ty, .. }| SinkColumn { name, ty, nullable: true, mask: None, category: None };
     let written: Vec<SinkColumn> = schema.columns.iter().cloned().map(written).collect();
-    let last = NodeId(node.id.0 + 1);
+    let last = NodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
     let query = QueryNode {
         sql: format!("select {} from shown limit {limit}", columns.join(", ")),
         uses: None,
@@ -40,16 +56,12 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
         on_fail: OnFail::Fail,
         min_group: None,
     };
-    let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
-    let path = dir.path().join("rows.arrow").to_string_lossy().replace('\\', "/");
-    // The nodes are in topological order.
-    let mut nodes: Vec<Node> = pipeline.nodes.iter().take(last.index()).cloned().collect();
     nodes.push(Node { id: last, name: "shown".to_owned(), schema, kind: NodeKind::Query(query), contract: None, ..node.clone() });
     let sink = SinkNode {
         name: "rows".to_owned(),
         input: last,
         route: Route::All,
-        location: Location::new(path.clone(), Format::Arrow),
+        location,
         mode: WriteMode::OVERWRITE,
         partition: Vec::new(),
         deletion_vectors: false,
@@ -59,16 +71,10 @@ pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions
         columns: written,
         origin: Origin::default(),
     };
-    let shown = Pipeline {
+    Pipeline {
         nodes,
         sinks: vec![sink],
         variables: pipeline.variables.clone(),
         ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
-    };
-    if let Some(error) = run(&shown, &RunOptions { recorded: false, ..options.clone() }).error {
-        return Err(error.into());
     }
-    let (schema, batches) = read_output(Path::new(&path))?;
-    Table::from_batches(&schema, &batches)
-        .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message }.into())
 }

@@ -45,6 +45,7 @@ mod promote;
 mod ps;
 mod publish;
 mod pull;
+mod repl;
 mod replay;
 mod rollback;
 mod run;
@@ -91,6 +92,8 @@ pub(crate) enum Command {
     Promote(promote::PromoteArgs),
     /// Print the rows of a source or a step
     Show(show::ShowArgs),
+    /// Explore tables with SQL, operations and paths, and export the result as a scenario
+    Repl(repl::ReplArgs),
     /// Run goldens and examples
     Test(test::TestArgs),
     /// Generate rows that keep a contract
@@ -233,6 +236,7 @@ impl Command {
             Self::Run(args) => run::exec(args, global, shell),
             Self::Promote(args) => promote::exec(args, global, shell),
             Self::Show(args) => show::exec(args, global, shell),
+            Self::Repl(args) => repl::exec(args, global, shell),
             Self::Test(args) => test::exec(args, global, shell),
             Self::Synth(args) => synth::exec(args, global, shell),
             Self::Compile(args) => compile::exec(args, global, shell),

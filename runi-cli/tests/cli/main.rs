@@ -55,6 +55,7 @@ mod privacy;
 mod properties;
 mod publish;
 mod registry;
+mod repl;
 mod replay;
 mod repository_files;
 mod running;

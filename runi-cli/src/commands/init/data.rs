@@ -1,8 +1,8 @@
 //! `runi init --from`: a workspace for existing data, with a contract and a scenario for each file.
 
-use super::{created, refuse_existing, write_new};
+use super::Inferred;
 use crate::cli::Global;
-use crate::error::{CommandError, Exit};
+use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use runi_interop::import::{Format, Input, Options, import};
@@ -23,7 +23,7 @@ struct Dataset {
     sample: PathBuf,
 }
 
-pub(super) fn exec(target: &Path, shown: &Path, data: &[PathBuf], global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn infer(target: &Path, data: &[PathBuf], global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
     let mut datasets: BTreeMap<String, Dataset> = BTreeMap::new();
     for path in data {
         if path.to_str().and_then(scheme).is_some() {
@@ -56,13 +56,7 @@ pub(super) fn exec(target: &Path, shown: &Path, data: &[PathBuf], global: &Globa
         }
     }
     written.push(("Runi.toml".to_owned(), manifest));
-    refuse_existing(target, written.iter().map(|(path, _)| path.as_str()))?;
-    for (path, text) in &written {
-        write_new(&target.join(path), text)?;
-    }
-    shell.status(Tone::Note, "Read", &plural(datasets.len() as u64, "dataset"));
-    created(shown, written.len(), &["check", "run"], shell);
-    Ok(Exit::Ok)
+    Ok(Inferred { files: written, found: plural(datasets.len() as u64, "dataset") })
 }
 
 /// The file, or all data files of a directory.

@@ -1,8 +1,8 @@
 //! `runi init --from postgres://…` or `--from shop.db`: a workspace for a database, with a contract and a scenario for each table.
 
-use super::{created, refuse_existing, workspace_name, write_new};
+use super::{Inferred, workspace_name};
 use crate::database_tables::{self, Contracts};
-use crate::error::{CommandError, Exit};
+use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use runi_engine::connector::{Databases, Login, Postgres};
@@ -14,7 +14,7 @@ use runi_model::ir::{POSTGRES, System, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) fn exec(target: &Path, shown: &Path, url: &str, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Inferred, CommandError> {
     let system = scheme(url).and_then(System::parse).unwrap_or(System::MySql);
     if has_password(url) {
         let variable = match system {
@@ -40,11 +40,11 @@ pub(super) fn exec(target: &Path, shown: &Path, url: &str, shell: &Shell) -> Res
             (POSTGRES, crate::tables::contracts(&database, &name, &tables, Options::default())?)
         }
     };
-    write_workspace(target, shown, &Origin { arguments: format!("type={ty}, connection={name}"), name, settings }, contracts, shell)
+    workspace(&Origin { arguments: format!("type={ty}, connection={name}"), name, settings }, contracts, shell)
 }
 
 /// For the file of an SQLite or DuckDB database.
-pub(super) fn of_file(target: &Path, shown: &Path, system: System, file: &Path, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn of_file(target: &Path, system: System, file: &Path, shell: &Shell) -> Result<Inferred, CommandError> {
     let contracts = database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
     let file = file.canonicalize().map_err(CommandError::io("use", file))?;
     let inside = target.canonicalize().ok().and_then(|target| file.strip_prefix(target).ok());
@@ -57,7 +57,7 @@ pub(super) fn of_file(target: &Path, shown: &Path, system: System, file: &Path, 
     };
     let settings = contracts.1.values().filter(|_| inside.is_none()).map(bind).collect::<Vec<_>>().join("\n");
     let origin = Origin { name: workspace_name(target), arguments: format!("type={}, path={path:?}", system.name()), settings };
-    write_workspace(target, shown, &origin, contracts, shell)
+    workspace(&origin, contracts, shell)
 }
 
 /// How a workspace finds its database.
@@ -70,13 +70,7 @@ struct Origin {
     settings: String,
 }
 
-fn write_workspace(
-    target: &Path,
-    shown: &Path,
-    origin: &Origin,
-    (imported, contracts): Contracts,
-    shell: &Shell,
-) -> Result<Exit, CommandError> {
+fn workspace(origin: &Origin, (imported, contracts): Contracts, shell: &Shell) -> Result<Inferred, CommandError> {
     let Origin { name, arguments, settings } = origin;
     for loss in &imported.losses {
         shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
@@ -97,11 +91,5 @@ fn write_workspace(
         written.push((format!("contracts/{view}.contract"), text));
         written.push((format!("features/{view}.dsl"), feature));
     }
-    refuse_existing(target, written.iter().map(|(path, _)| path.as_str()))?;
-    for (path, text) in &written {
-        write_new(&target.join(path), text)?;
-    }
-    shell.status(Tone::Note, "Read", &plural(contracts.len() as u64, "table"));
-    created(shown, written.len(), &["check", "run"], shell);
-    Ok(Exit::Ok)
+    Ok(Inferred { files: written, found: plural(contracts.len() as u64, "table") })
 }

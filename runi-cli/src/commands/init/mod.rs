@@ -78,20 +78,14 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
-        if args.from.first().and_then(|url| runi_model::ir::scheme(url.to_str()?)) == Some(runi_model::ir::KAFKA) {
-            return topics::exec(&target, &args.path, &args.from, shell);
+        let Inferred { files, found } = infer(&target, &args.from, global, shell)?;
+        refuse_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
+        for (path, text) in &files {
+            write_new(&target.join(path), text)?;
         }
-        if let [url] = args.from.as_slice()
-            && let Some(url) = url.to_str().filter(|url| runi_model::ir::database(url).is_some())
-        {
-            return database::exec(&target, &args.path, url, shell);
-        }
-        if let [file] = args.from.as_slice()
-            && let Some(system) = crate::database_tables::system_of(&global.directory().join(file))
-        {
-            return database::of_file(&target, &args.path, system, &global.directory().join(file), shell);
-        }
-        return data::exec(&target, &args.path, &args.from, global, shell);
+        shell.status(Tone::Note, "Read", &found);
+        created(&args.path, files.len(), &["check", "run"], shell);
+        return Ok(Exit::Ok);
     }
     let Some(template) = TEMPLATES.iter().find(|template| template.name == args.template) else {
         return Err(CommandError::usage(format!("unknown template `{}`", args.template)).hint("`runi init --list` lists all templates"));
@@ -103,6 +97,32 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     created(&args.path, template.files.len(), &["check", "run", "test"], shell);
     Ok(Exit::Ok)
+}
+
+/// A workspace for existing data.
+pub(super) struct Inferred {
+    /// The path and the text of each file.
+    pub files: Vec<(String, String)>,
+    /// Such as `3 tables`.
+    found: String,
+}
+
+/// The workspace in `target` that reads data files, a database or brokers. Nothing is written.
+pub(super) fn infer(target: &Path, from: &[PathBuf], global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
+    if from.first().and_then(|url| runi_model::ir::scheme(url.to_str()?)) == Some(runi_model::ir::KAFKA) {
+        return topics::infer(target, from, shell);
+    }
+    if let [url] = from
+        && let Some(url) = url.to_str().filter(|url| runi_model::ir::database(url).is_some())
+    {
+        return database::of_server(target, url, shell);
+    }
+    if let [file] = from
+        && let Some(system) = crate::database_tables::system_of(&global.directory().join(file))
+    {
+        return database::of_file(target, system, &global.directory().join(file), shell);
+    }
+    data::infer(target, from, global, shell)
 }
 
 /// The name of the directory, if it can be the name of a workspace.

@@ -1,6 +1,6 @@
 //! `runi init --from kafka://…`: a workspace for brokers, with a contract and a scenario for each topic.
 
-use super::{created, refuse_existing, workspace_name, write_new};
+use super::{Inferred, workspace_name};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 const CONNECTION: &str = "kafka";
 
 /// `from` has the URL of the brokers, and perhaps that of their registry.
-pub(super) fn exec(target: &Path, shown: &Path, from: &[PathBuf], shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn infer(target: &Path, from: &[PathBuf], shell: &Shell) -> Result<Inferred, CommandError> {
     let urls: Vec<String> = from.iter().map(|url| url.to_string_lossy().into_owned()).collect();
     if urls.iter().any(|url| url.contains('@')) {
         return Err(CommandError::usage("a user needs a secret, which only a workspace can name")
@@ -74,13 +74,7 @@ pub(super) fn exec(target: &Path, shown: &Path, from: &[PathBuf], shell: &Shell)
             CommandError::usage("no topic has a schema or JSON objects").hint("for Avro and Protobuf, add the address of the registry")
         );
     }
-    refuse_existing(target, written.keys().map(String::as_str))?;
-    for (path, text) in &written {
-        write_new(&target.join(path), text)?;
-    }
-    shell.status(Tone::Note, "Read", &plural(read, "topic"));
-    created(shown, written.len(), &["check", "run"], shell);
-    Ok(Exit::Ok)
+    Ok(Inferred { files: written.into_iter().collect(), found: plural(read, "topic") })
 }
 
 /// A Delta table has no nanoseconds, and no times of day.

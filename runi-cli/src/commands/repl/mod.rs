@@ -1,0 +1,152 @@
+//! `runi repl`: a shell over the tables of a workspace, of files, or of a database.
+
+mod origin;
+mod preview;
+mod terminal;
+
+use crate::cli::{DataFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use origin::Origin;
+use runi_model::interval::Interval;
+use runi_repl::{Output, Session, is_complete, render};
+use signal_hook::consts::SIGINT;
+use std::io::{BufRead, IsTerminal};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Sensitive values are shown as ***. Only `:export` writes files, and `:help` explains the lines.\n\nExamples:\n  runi repl\n  runi repl data/orders.csv\n  runi repl -c 'orders | sort -amount | take 3' --format json"
+)]
+pub(crate) struct ReplArgs {
+    /// Data files, directories with them, or a database (default: the tables of the workspace)
+    #[arg(value_name = "DATA")]
+    pub data: Vec<PathBuf>,
+    /// Run this line instead of reading lines; can be repeated
+    #[arg(short = 'c', long = "command", value_name = "LINE")]
+    pub lines: Vec<String>,
+    /// Use only the tables of these scenarios; can be repeated
+    #[arg(long, value_name = "SELECTOR", conflicts_with = "data")]
+    pub select: Vec<String>,
+    /// Maximum number of rows for each line
+    #[arg(long, value_name = "N", default_value = "20", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub limit: u32,
+    /// Maximum width of tables (default: that of the terminal)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(10..))]
+    pub width: Option<u16>,
+    /// Hour, day or month for scenarios with `@interval`, such as 2026-01-05 (default: the last that has ended)
+    #[arg(long, value_name = "TIME", conflicts_with = "data")]
+    pub start: Option<Interval>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(args: &ReplArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    // Runs over files keep their temporary files here, so that the directory of the user stays as it is.
+    let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
+    let origin = Origin::new(args, global, scratch.path())?;
+    let runner = Runner::new(&origin, shell);
+    if !args.lines.is_empty() {
+        runner.script(args.lines.iter().flat_map(|text| text.lines()).map(|line| Ok(line.to_owned())))
+    } else if std::io::stdin().is_terminal() {
+        terminal::run(&runner)
+    } else {
+        runner.script(std::io::stdin().lock().lines())
+    }
+}
+
+/// Runs lines, and prints their results.
+struct Runner<'a> {
+    origin: &'a Origin,
+    shell: &'a Shell,
+    /// Ctrl-C sets it. If it is set already, as between two queries, Ctrl-C ends the process.
+    stop: Arc<AtomicBool>,
+}
+
+impl<'a> Runner<'a> {
+    fn new(origin: &'a Origin, shell: &'a Shell) -> Self {
+        let stop = Arc::new(AtomicBool::new(true));
+        // If the system refuses this, Ctrl-C always ends the process.
+        let _ = signal_hook::flag::register_conditional_shutdown(SIGINT, Exit::Interrupted as i32, Arc::clone(&stop));
+        let _ = signal_hook::flag::register(SIGINT, Arc::clone(&stop));
+        Self { origin, shell, stop }
+    }
+
+    /// Runs lines until the first error.
+    fn script(&self, lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Exit, CommandError> {
+        let mut session = match self.origin.load(false, self.shell)? {
+            Ok(session) => session,
+            Err(exit) => return Ok(exit),
+        };
+        let mut text = String::new();
+        for line in lines {
+            text.push_str(&line.map_err(CommandError::io("read", "the standard input"))?);
+            if !is_complete(&text) {
+                text.push('\n');
+            } else if !self.line(&mut session, &std::mem::take(&mut text))? {
+                return Ok(Exit::Ok);
+            }
+        }
+        self.line(&mut session, &text).map(|_| Exit::Ok)
+    }
+
+    /// Returns whether the session goes on.
+    fn line(&self, session: &mut Session, line: &str) -> Result<bool, CommandError> {
+        self.stop.store(false, Relaxed);
+        let reply = session.run(line, self.origin, &self.stop);
+        self.stop.store(true, Relaxed);
+        let reply = reply.map_err(|error| explained(error, line, self.origin.width()))?;
+        let (shell, width) = (self.shell, self.origin.width());
+        match (&reply.output, self.origin.args.format) {
+            (Output::Quit, _) => return Ok(false),
+            (Output::Nothing, _) => {}
+            (Output::Rows(rows) | Output::Record(rows), DataFormat::Json) => shell.print(&rows.table.to_json()),
+            (Output::Text(text), DataFormat::Json) => shell.print_json(text)?,
+            (Output::Text(text), DataFormat::Human) => shell.print(text),
+            (Output::Record(rows), DataFormat::Human) => shell.print(&render::record(rows, width).join("\n")),
+            (Output::Rows(rows), DataFormat::Human) => {
+                let (lines, left_out) = render::table(rows, width);
+                let style = |(at, line): (usize, &String)| match at {
+                    0 => format!("\x1b[1m{line}\x1b[0m\n"),
+                    1 if !rows.types.is_empty() => format!("\x1b[2m{line}\x1b[0m\n"),
+                    _ => format!("{line}\n"),
+                };
+                shell.print(&lines.iter().enumerate().map(style).collect::<String>());
+                if left_out > 0 {
+                    shell.status(Tone::Note, "Hidden", &format!("{}; see `:record`", plural(left_out as u64, "column")));
+                }
+            }
+        }
+        for (word, note) in &reply.notes {
+            shell.status(if *word == "Invalid" { Tone::Warn } else { Tone::Note }, word, note);
+        }
+        Ok(true)
+    }
+}
+
+/// An error with its line, in which the wrong part is marked.
+fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> CommandError {
+    let mut message = error.message;
+    let line = render::harmless(&line.trim().replace('\n', " "));
+    if let Some(culprit) = error.culprit.filter(|culprit| !culprit.is_empty()) {
+        let is_word = |c: char| c.is_alphanumeric() || c == '_';
+        let parts = line.match_indices(&culprit).map(|(at, _)| line.split_at(at));
+        let is_whole = |(before, rest): &(&str, &str)| {
+            !culprit.starts_with(is_word) || !(before.ends_with(is_word) || rest.split_at(culprit.len()).1.starts_with(is_word))
+        };
+        if let Some((before, rest)) = parts.into_iter().find(is_whole) {
+            let room = width.unwrap_or(usize::MAX) - 2;
+            let skipped = if line.chars().count() > room { before.chars().count().saturating_sub(room / 3) } else { 0 };
+            let before: String = before.chars().skip(skipped).collect();
+            let marks =
+                format!("{}{}", " ".repeat(console::measure_text_width(&before)), "^".repeat(console::measure_text_width(&culprit)));
+            message = format!("{message}\n  {}\n  {}", render::cut(&format!("{before}{rest}"), room), render::cut(&marks, room));
+        }
+    }
+    CommandError { exit: error.blame.into(), code: error.code, message, hints: error.help.into_iter().collect() }
+}

@@ -1,0 +1,125 @@
+//! Where the tables of a shell come from, and where its exports go.
+
+use super::ReplArgs;
+use crate::cli::{DataFormat, Global};
+use crate::commands::init;
+use crate::error::{CommandError, Exit};
+use crate::intervals::IntervalArgs;
+use crate::shell::{Shell, Tone};
+use crate::{comparison, workspace};
+use runi_engine::error::Blame;
+use runi_engine::run::RunOptions;
+use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy, Workspace};
+use runi_model::ir::scheme;
+use runi_repl::{Catalog, Error, Host, Session};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+#[derive(Debug, Clone)]
+pub(super) struct Origin {
+    /// The paths of its data are absolute.
+    pub args: ReplArgs,
+    global: Global,
+    scratch: PathBuf,
+}
+
+impl Origin {
+    /// It only looks whether the files or the workspace exist, so that the prompt appears at once.
+    pub(super) fn new(args: &ReplArgs, global: &Global, scratch: &Path) -> Result<Self, CommandError> {
+        let mut args = args.clone();
+        if args.data.is_empty() {
+            workspace::root(global).map_err(|error| error.hint("or name a file, as in `runi repl trades.csv`"))?;
+        }
+        for path in args.data.iter_mut().filter(|path| path.to_str().and_then(scheme).is_none()) {
+            *path = global.directory().join(&path).canonicalize().map_err(CommandError::io("read", path.clone()))?;
+        }
+        Ok(Self { args, global: global.clone(), scratch: scratch.to_owned() })
+    }
+
+    pub(super) fn width(&self) -> Option<usize> {
+        let of_terminal = || console::Term::stdout().size_checked().map(|(_, columns)| columns.max(10));
+        self.args.width.or_else(of_terminal).map(usize::from)
+    }
+
+    /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors, prints them and returns the exit code.
+    pub(super) fn load(&self, is_interactive: bool, shell: &Shell) -> Result<Result<Session, Exit>, CommandError> {
+        let catalog = if self.args.data.is_empty() { self.of_workspace(shell)? } else { self.of_data(shell)? };
+        Ok(catalog.map(|catalog| Session::new(catalog, self.args.limit as usize, is_interactive)))
+    }
+
+    fn of_workspace(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {
+        let is_json = self.args.format == DataFormat::Json;
+        let (workspace, mut pipelines) = match workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)? {
+            Ok(selected) => selected,
+            Err(exit) => return Ok(Err(exit)),
+        };
+        let mut chosen = BTreeSet::new();
+        for pipeline in &mut pipelines {
+            let Some(unit) = pipeline.interval else { continue };
+            let intervals = IntervalArgs { start: self.args.start, end: self.args.start }.intervals(unit, comparison::now())?;
+            if let Some(interval) = intervals.first() {
+                *pipeline = pipeline.during(*interval);
+                chosen.insert(interval.to_string());
+            }
+        }
+        for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
+            shell.status(Tone::Note, "Interval", &format!("{interval}; `--start` chooses another one"));
+        }
+        Ok(Ok(Catalog::of_workspace(pipelines, self.options(&workspace, &workspace::root(&self.global)?))))
+    }
+
+    fn of_data(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {
+        let files = init::infer(&self.scratch, &self.args.data, &self.global, shell)?.files;
+        let global = Global { files: Some(Arc::new(MemoryTree::new(files))), env: None, variables: Vec::new(), ..self.global.clone() };
+        Ok(match workspace::select_pipelines(&global, &[], false, shell)? {
+            Ok((workspace, pipelines)) => Ok(Catalog::of_data(pipelines, &self.hidden()?, self.options(&workspace, &self.scratch))),
+            Err(exit) => Err(exit),
+        })
+    }
+
+    /// The names, in lower case, that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of
+    /// a file would be enough to get past the masks.
+    fn hidden(&self) -> Result<BTreeSet<String>, CommandError> {
+        let places = self.args.data.iter().map(PathBuf::as_path).filter(|path| path.is_absolute()).chain([self.global.directory()]);
+        let mut names = BTreeSet::new();
+        for root in places.filter_map(WorkingCopy::find).collect::<BTreeSet<_>>() {
+            let mut workspace = Workspace::open(&root, None)?;
+            workspace.check(workspace::engine)?;
+            names.extend(
+                workspace.contracts().iter().flat_map(|entry| entry.binding.contract.sensitive_fields()).map(|name| name.to_lowercase()),
+            );
+        }
+        Ok(names)
+    }
+}
+
+fn of_command(error: CommandError) -> Error {
+    let blame = if error.exit == Exit::Environment { Blame::Environment } else { Blame::Data };
+    Error { code: error.code, help: error.hints.into_iter().next(), blame, ..Error::new(error.message) }
+}
+
+impl Host for Origin {
+    fn root(&self) -> Result<PathBuf, Error> {
+        let directory = self.global.directory();
+        let root = WorkingCopy::find(directory).unwrap_or_else(|| directory.to_owned());
+        root.canonicalize().map_err(|error| of_command(CommandError::io("use", &root)(error)))
+    }
+
+    fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, Error> {
+        if self.args.data.is_empty() {
+            return Ok(None);
+        }
+        // The start of the shell has shown the warnings.
+        init::infer(root, &self.args.data, &self.global, &Shell::recording(true)).map(|inferred| Some(inferred.files)).map_err(of_command)
+    }
+
+    fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, Error> {
+        let workspace = Workspace::with_tree(tree, self.global.env.as_deref())?;
+        Ok(workspace.with_variables(self.global.variables.clone())?.at_time(comparison::now()))
+    }
+
+    fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions {
+        RunOptions { connectors: workspace::connectors(workspace, root), ..RunOptions::new(root) }
+    }
+}

@@ -1,0 +1,173 @@
+//! The shell in a terminal: editing, completion and history. Its tables are loaded while the first line is being typed.
+
+use super::Runner;
+use super::origin::Origin;
+use super::preview::Previews;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use runi_repl::history::{self, History};
+use runi_repl::{Session, is_complete, render};
+use rustyline::completion::{Completer, Pair};
+use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::{Hint, Hinter};
+use rustyline::history::DefaultHistory;
+use rustyline::validate::{ValidationContext, ValidationResult, Validator};
+use rustyline::{
+    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler, Helper, RepeatCount,
+};
+use std::io::IsTerminal;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// The session, for the threads that load it and that compute previews.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub origin: Origin,
+    /// It is set when the loading has ended, and has the messages of the loading.
+    loaded: OnceLock<String>,
+    session: Mutex<Result<Session, Exit>>,
+}
+
+impl Shared {
+    fn session(&self) -> MutexGuard<'_, Result<Session, Exit>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn load(&self) {
+        let shell = Shell::recording(false);
+        *self.session() = self.origin.load(true, &shell).unwrap_or_else(|error| {
+            shell.error(&error);
+            Err(error.exit)
+        });
+        let (stdout, stderr) = shell.recorded();
+        let _ = self.loaded.set(stdout + &stderr);
+    }
+
+    /// The session as soon as it is loaded.
+    pub(super) fn wait(&self) -> Option<Session> {
+        self.loaded.wait();
+        self.session().clone().ok()
+    }
+}
+
+struct Assistant {
+    shared: Arc<Shared>,
+    previews: Option<Previews>,
+}
+
+/// Empty lines for a preview. No key inserts them.
+struct Room(String);
+
+impl Hint for Room {
+    fn display(&self) -> &str {
+        &self.0
+    }
+
+    fn completion(&self) -> Option<&str> {
+        None
+    }
+}
+
+impl Hinter for Assistant {
+    type Hint = Room;
+
+    fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<Room> {
+        let is_query = cursor == line.len() && !line.trim().is_empty() && !line.trim_start().starts_with(':');
+        self.previews.as_ref().filter(|_| is_query).map(|previews| Room(previews.request(line)))
+    }
+}
+
+impl Completer for Assistant {
+    type Candidate = Pair;
+
+    fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+        let session = self.shared.session().clone();
+        let (start, found) = session.map_or((cursor, Vec::new()), |session| session.complete(line, cursor));
+        let width = self.shared.origin.width().map_or(usize::MAX, |width| width - 2);
+        let pair = |found: runi_repl::Candidate| Pair {
+            display: render::cut(&format!("{} ({})", found.text, found.detail), width),
+            replacement: found.text,
+        };
+        Ok((start, found.into_iter().map(pair).collect()))
+    }
+}
+
+impl Validator for Assistant {
+    fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
+        Ok(if is_complete(context.input()) { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
+    }
+}
+
+impl Highlighter for Assistant {}
+
+impl Helper for Assistant {}
+
+/// Each key stops the preview before the editor moves the cursor.
+impl ConditionalEventHandler for Previews {
+    fn handle(&self, _: &Event, _: RepeatCount, _: bool, _: &EventContext<'_>) -> Option<Cmd> {
+        self.cancel();
+        None
+    }
+}
+
+pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
+    let shell = runner.shell;
+    let broken =
+        |error: ReadlineError| CommandError::environment(format!("cannot use the terminal: {error}")).hint("pass the lines with `-c`");
+    let shared = Arc::new(Shared { origin: runner.origin.clone(), loaded: OnceLock::new(), session: Mutex::new(Err(Exit::Ok)) });
+    let loader = Arc::clone(&shared);
+    let thread = std::thread::Builder::new().name("tables".to_owned()).stack_size(crate::STACK_SIZE);
+    thread.spawn(move || loader.load()).map_err(CommandError::io("start", "a thread"))?;
+    let config = Config::builder().completion_type(CompletionType::List).completion_show_all_if_ambiguous(true);
+    let mut editor: Editor<Assistant, DefaultHistory> =
+        Editor::with_config(config.max_history_size(history::LINES).map_err(broken)?.build()).map_err(broken)?;
+    let has_room = std::io::stdout().is_terminal() && console::Term::stdout().size_checked().is_some_and(|(rows, _)| rows >= 10);
+    let previews = has_room.then(|| Previews::start(Arc::clone(&shared), shell.colors_stdout())).and_then(Result::ok);
+    if let Some(previews) = &previews {
+        editor.bind_sequence(Event::Any, EventHandler::Conditional(Box::new(previews.clone())));
+    }
+    editor.set_helper(Some(Assistant { shared: Arc::clone(&shared), previews: previews.clone() }));
+    let history = History::open().inspect_err(|error| shell.status(Tone::Warn, "History", &format!("is not saved: {error}"))).ok();
+    for line in history.iter().flat_map(|(_, lines)| lines) {
+        editor.add_history_entry(line).map_err(broken)?;
+    }
+    shell.message("Type `:help`, or press Tab.");
+    let mut is_first = true;
+    loop {
+        let line = editor.readline("runi> ");
+        previews.iter().for_each(Previews::cancel);
+        let line = match line {
+            Ok(line) => line,
+            Err(ReadlineError::Interrupted) => continue,
+            Err(ReadlineError::Eof) if shared.loaded.get().is_none() || shared.session().is_ok() => return Ok(Exit::Ok),
+            Err(ReadlineError::Eof) => String::new(),
+            // A key that is not UTF-8.
+            Err(ReadlineError::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData => continue,
+            Err(error) => return Err(broken(error)),
+        };
+        let messages = shared.loaded.wait();
+        if std::mem::take(&mut is_first) && !messages.is_empty() {
+            shell.error_text(messages);
+        }
+        let loaded = shared.session().clone();
+        let mut session = match loaded {
+            Ok(session) => session,
+            Err(exit) => return Ok(exit),
+        };
+        // The line can read a sensitive column of the last result, or make a new one.
+        let was_private = session.is_private(&line);
+        let outcome = runner.line(&mut session, &line);
+        let is_saved =
+            editor.add_history_entry(&line).map_err(broken)? && !line.starts_with(' ') && !was_private && !session.is_private(&line);
+        if let Some((history, _)) = history.as_ref().filter(|_| is_saved) {
+            // The session can go on without its history.
+            let _ = history.add(&line);
+        }
+        *shared.session() = Ok(session);
+        match outcome {
+            Ok(true) => {}
+            Ok(false) => return Ok(Exit::Ok),
+            Err(error) => drop(shell.error(&error)),
+        }
+    }
+}

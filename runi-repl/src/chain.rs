@@ -1,0 +1,275 @@
+//! The steps of a session. The compiler checks them, and their nodes are connected with those of the workspace.
+//!
+//! For the compiler, each table of the catalog is a source whose contract has the same columns and hides the same ones. So the cost of a line does not
+//! depend on the size of the workspace.
+
+use crate::catalog::{Catalog, Columns, Entry, HIDDEN, ancestors};
+use crate::error::Error;
+use crate::select::{Order, Select};
+use runi_engine::sql::DataFusionEngine;
+use runi_lang::syntax::write;
+use runi_lang::workspace::{MemoryTree, Workspace};
+use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, QueryNode};
+use runi_model::sql::{Bindings, SqlEngine, quote_name};
+use runi_model::types::DataType;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::Arc;
+
+const FEATURE: &str = "features/session.dsl";
+
+#[derive(Debug, Clone)]
+pub(crate) struct Step {
+    pub name: String,
+    pub sql: String,
+    /// The tables and steps that it reads.
+    pub reads: Vec<String>,
+    pub columns: Columns,
+}
+
+impl Step {
+    /// As a scenario has it.
+    pub(crate) fn text(&self) -> String {
+        format!("  @step(name={})\n    @do   {}\n", self.name, self.sql.replace('\n', "\n          "))
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Chain {
+    pub catalog: Arc<Catalog>,
+    pub steps: Vec<Step>,
+}
+
+/// All nodes that the rows of one of them need.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub pipeline: Pipeline,
+    pub node: Node,
+}
+
+pub(crate) fn engine() -> Arc<dyn SqlEngine> {
+    Arc::<DataFusionEngine>::clone(DataFusionEngine::shared())
+}
+
+impl Chain {
+    /// The columns of a table or a step.
+    pub(crate) fn columns(&self, name: &str) -> Columns {
+        let mut columns = match self.catalog.tables.get(name) {
+            Some(entry) => Columns::of(&entry.node),
+            None => self.steps.iter().find(|step| step.name == name).map(|step| step.columns.clone()).unwrap_or_default(),
+        };
+        columns.all.iter_mut().filter(|column| !is_declarable(&column.ty)).for_each(|column| column.ty = DataType::String);
+        columns
+    }
+
+    /// `wanted` if no table or step has this name, and otherwise with a number.
+    fn free_name(&self, wanted: Option<&str>) -> String {
+        let is_free =
+            |name: &String| name != "input" && !self.catalog.tables.contains_key(name) && self.steps.iter().all(|step| step.name != *name);
+        let numbered = (1..).map(|number: usize| wanted.map_or_else(|| format!("Step{number}"), |name| format!("{name}_{}", number + 1)));
+        wanted.map(str::to_owned).into_iter().chain(numbered).find(is_free).unwrap_or_default()
+    }
+
+    /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select` that reads it.
+    pub(crate) fn close(&mut self, select: &Select, name: Option<&str>) -> Result<Select, Error> {
+        if !select.is_changed && name.is_none() {
+            return Ok(select.clone());
+        }
+        let (columns, from) = {
+            let plan = self.push(select, name)?;
+            (Columns::of(&plan.node), plan.node.name)
+        };
+        let order = match &select.order {
+            Order::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => Order::Lost,
+            order => order.clone(),
+        };
+        Ok(Select { from, alias: name.unwrap_or(&select.alias).to_owned(), order, is_value: select.is_value, ..Select::default() })
+    }
+
+    /// Adds a step, and checks it.
+    pub(crate) fn push(&mut self, select: &Select, name: Option<&str>) -> Result<Plan, Error> {
+        let name = self.free_name(name);
+        self.steps.push(Step { name: name.clone(), sql: select.sql(), reads: select.reads(), columns: Columns::default() });
+        let (plan, reads) = self.compile(&name)?;
+        if let Some(step) = self.steps.last_mut() {
+            (step.columns, step.reads) = (Columns::of(&plan.node), reads);
+        }
+        Ok(plan)
+    }
+
+    /// How the rows of a `select` are computed.
+    pub(crate) fn plan(&self, select: &Select) -> Result<Plan, Error> {
+        match self.catalog.tables.get(&select.from) {
+            _ if select.is_changed => self.clone().push(select, None),
+            Some(entry) => {
+                let mut graft = Graft::default();
+                let id = graft.table(&self.catalog, entry);
+                graft.plan(id, &self.catalog)
+            }
+            None => Ok(self.compile(&select.from)?.0),
+        }
+    }
+
+    /// The tables and the steps that lead to a table or a step, including itself.
+    pub(crate) fn leading_to(&self, name: &str) -> (Vec<(&String, &Entry)>, Vec<&Step>) {
+        let mut needed = BTreeSet::from([name]);
+        let mut steps = Vec::new();
+        for step in self.steps.iter().rev() {
+            if needed.contains(step.name.as_str()) {
+                needed.extend(step.reads.iter().map(String::as_str));
+                steps.insert(0, step);
+            }
+        }
+        (needed.into_iter().filter_map(|name| self.catalog.tables.get_key_value(name)).collect(), steps)
+    }
+
+    /// The plan of a step, and what it really reads.
+    fn compile(&self, name: &str) -> Result<(Plan, Vec<String>), Error> {
+        let (tables, steps) = self.leading_to(name);
+        let mut feature = "Feature: Session\n\nScenario: Session\n".to_owned();
+        let mut contracts = Vec::new();
+        for (at, (name, entry)) in tables.iter().enumerate() {
+            // With this argument, the compiler also hides where a sensitive column has a value.
+            let nulls = if self.has_computed_secrets(entry) { ", nulls=\"0\"" } else { "" };
+            let _ = writeln!(feature, "  @source(type=csv, path=\"{at}.csv\", contract=Table{at}{nulls}) as {name}");
+            contracts.push(stand_in(&format!("Table{at}"), &self.columns(name)));
+        }
+        if tables.is_empty() {
+            // A scenario needs a source, also for `select 1 + 1`.
+            feature.push_str("  @source(type=csv, path=\"none.csv\", contract=None) as no_table_\n");
+            contracts.push(Contract { fields: vec![Field::new("none", DataType::String)], ..Contract::new("None") });
+        }
+        feature.extend(steps.iter().map(|step| step.text()));
+        let contracts = write::file(&contracts).map_err(|error| Error::new(error.to_string()))?;
+        let files = [("Runi.toml", "[workspace]\nname = \"session\"\n"), ("contracts/tables.contract", &contracts), (FEATURE, &feature)];
+        let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
+        workspace.check(engine)?;
+        if let Some(error) = workspace.found().find(|found| found.is_error()) {
+            return Err(Error::of_compiler(error, if error.place.path == FEATURE { &feature } else { "" }));
+        }
+        let only_sql = || Error::new("a line can contain SQL, but no tags");
+        if workspace.scenarios().any(|(_, facts)| !facts.releases.is_empty()) {
+            return Err(only_sql());
+        }
+        let compiled = workspace.pipelines(&*engine(), &[]).ok().and_then(|mut pipelines| pipelines.pop()).ok_or_else(only_sql)?;
+        let last = compiled.nodes.last().ok_or_else(only_sql)?;
+        let (mut graft, mut ids) = (Graft::default(), BTreeMap::new());
+        for node in ancestors(&compiled, last.id).into_iter().filter_map(|at| compiled.nodes.get(at)) {
+            let id = match self.catalog.tables.get(&node.name) {
+                Some(entry) => graft.table(&self.catalog, entry),
+                None if matches!(node.kind, NodeKind::Source(_)) => return Err(Error::new("this table has no rows").at(&node.name)),
+                None => graft.add(node, &ids),
+            };
+            ids.insert(node.id, id);
+        }
+        let NodeKind::Query(query) = &last.kind else { return Err(only_sql()) };
+        let reads = query.views.iter().map(|(_, id)| compiled.node_name(*id).to_owned()).collect();
+        let mut plan = graft.plan(ids.get(&last.id).copied().ok_or_else(only_sql)?, &self.catalog)?;
+        name.clone_into(&mut plan.node.name);
+        Ok((plan, reads))
+    }
+
+    /// Whether a table has a sensitive column that none of its sources has.
+    fn has_computed_secrets(&self, entry: &Entry) -> bool {
+        let nodes = || self.catalog.pipelines.get(entry.pipeline).into_iter().flat_map(|pipeline| &pipeline.nodes);
+        let is_read = |name| nodes().any(|node| matches!(node.kind, NodeKind::Source(_)) && node.sensitive.contains(name));
+        !entry.node.sensitive.iter().all(is_read)
+    }
+}
+
+/// A step can have types that a contract cannot have. A session reads them as text.
+fn is_declarable(ty: &DataType) -> bool {
+    !matches!(ty, DataType::Interval | DataType::Null)
+}
+
+fn stand_in(name: &str, columns: &Columns) -> Contract {
+    let mut contract = Contract::new(name);
+    for column in &columns.all {
+        let mut field = Field::new(&column.name, column.ty.clone());
+        field.sensitivity.pii = columns.sensitive.contains(&column.name).then(|| HIDDEN.to_owned());
+        contract.fields.push(field);
+    }
+    contract
+}
+
+/// Collects nodes of several pipelines in one.
+#[derive(Debug, Default)]
+struct Graft {
+    nodes: Vec<Node>,
+    /// The new ids of the nodes of each pipeline of the catalog.
+    ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
+}
+
+/// How the rows of a node of a pipeline are computed, without its other nodes.
+pub(crate) fn pruned(pipeline: &Pipeline, id: NodeId, catalog: &Catalog) -> Result<Plan, Error> {
+    let mut graft = Graft::default();
+    let id = graft.with_ancestors(0, pipeline, id);
+    graft.plan(id, catalog)
+}
+
+impl Graft {
+    /// `ids` has the new ids of its inputs.
+    fn add(&mut self, node: &Node, ids: &BTreeMap<NodeId, NodeId>) -> NodeId {
+        let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
+        let mut node = Node { id, ..node.clone() };
+        let renumber = |id: &mut NodeId| *id = ids.get(id).copied().unwrap_or(*id);
+        match &mut node.kind {
+            NodeKind::Source(_) => {}
+            NodeKind::Rows(rows) => renumber(&mut rows.input),
+            NodeKind::Query(query) => query.views.iter_mut().for_each(|(_, id)| renumber(id)),
+        }
+        if node.name == "shown" || self.nodes.iter().any(|other| other.name == node.name) {
+            node.name = format!("{}#{}", node.name, id.0);
+        }
+        self.nodes.push(node);
+        id
+    }
+
+    fn with_ancestors(&mut self, key: usize, pipeline: &Pipeline, id: NodeId) -> NodeId {
+        let mut ids = self.ids.remove(&key).unwrap_or_default();
+        for node in ancestors(pipeline, id).into_iter().filter_map(|at| pipeline.nodes.get(at)) {
+            if !ids.contains_key(&node.id) {
+                ids.insert(node.id, self.add(node, &ids));
+            }
+        }
+        let id = ids.get(&id).copied().unwrap_or(id);
+        self.ids.insert(key, ids);
+        id
+    }
+
+    fn table(&mut self, catalog: &Catalog, entry: &Entry) -> NodeId {
+        let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else { return entry.node.id };
+        let id = self.with_ancestors(entry.pipeline, pipeline, entry.node.id);
+        let mut schema = entry.node.schema.clone();
+        if schema.columns.iter().all(|column| is_declarable(&column.ty)) {
+            return id;
+        }
+        let mut items = Vec::new();
+        for column in &mut schema.columns {
+            let name = quote_name(&column.name);
+            if is_declarable(&column.ty) {
+                items.push(name);
+            } else {
+                items.push(format!("cast({name} as string) as {name}"));
+                column.ty = DataType::String;
+            }
+        }
+        let query = QueryNode {
+            sql: format!("select {} from input", items.join(", ")),
+            uses: None,
+            bindings: Bindings::new(),
+            views: vec![("input".to_owned(), id)],
+            then: Vec::new(),
+            on_fail: OnFail::Fail,
+            min_group: None,
+        };
+        self.add(&Node { schema, kind: NodeKind::Query(query), contract: None, ..entry.node.clone() }, &BTreeMap::new())
+    }
+
+    fn plan(self, id: NodeId, catalog: &Catalog) -> Result<Plan, Error> {
+        let node = self.nodes.get(id.index()).cloned().ok_or_else(|| Error::new("the table has no rows"))?;
+        let environment = catalog.pipelines.first().map(|first| first.environment.clone()).unwrap_or_default();
+        Ok(Plan { pipeline: Pipeline { nodes: self.nodes, ..Pipeline::new("Session", Origin::default(), environment) }, node })
+    }
+}

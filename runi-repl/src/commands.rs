@@ -1,0 +1,152 @@
+//! The lines that start with `:`.
+
+use crate::catalog::{Columns, view};
+use crate::error::Error;
+use crate::export::Host;
+use crate::operations::{OPERATIONS, table};
+use crate::rows::{self, Rows, Stop, Wanted};
+use crate::select::Select;
+use crate::session::{Output, Reply, Session};
+use runi_model::text::{number, plural};
+use runi_test::table::Table;
+use std::fmt::Write;
+
+/// The name of each command, its argument, and what it does.
+pub(crate) const COMMANDS: &[(&str, &str, &str)] = &[
+    ("tables", "", "list the tables"),
+    ("columns", "[TABLE]", "list columns and types"),
+    ("record", "[N]", "show one row in full"),
+    ("limit", "N", "show up to N rows"),
+    ("sql", "", "show the steps so far"),
+    ("step", "[SCENARIO]", "run the next step"),
+    ("export", "NAME", "write a scenario"),
+    ("help", "", "show this text"),
+    ("quit", "", "leave"),
+];
+
+/// More rows belong into a file.
+const MAX_ROWS: usize = 100_000;
+
+fn help() -> String {
+    let mut text = "A line is SQL, operations or paths:\n  select symbol from trades\n  trades | sort -price | take 3\n  \
+                    events | .items[] | select(.n > 1)\n  large = trades | filter price > 9\n\
+                    Without a table, a line goes on with\nthe last result. In SQL, that is `_`.\n\nOperations:\n"
+        .to_owned();
+    for (_, example) in OPERATIONS {
+        let _ = writeln!(text, "  {example}");
+    }
+    text.push_str("\nCommands:\n");
+    for (name, argument, purpose) in COMMANDS {
+        let _ = writeln!(text, "  {:16} {purpose}", format!(":{name} {argument}"));
+    }
+    text
+}
+
+fn list<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Reply {
+    let rows = rows.map(|row| row.map(Some).to_vec()).collect();
+    let table = Table { columns: columns.map(str::to_owned).to_vec(), rows, ..Table::default() };
+    Output::Rows(Rows { table, ..Rows::default() }).into()
+}
+
+fn count(argument: &str) -> Result<usize, Error> {
+    let count = argument.parse().ok().filter(|count| (1..=MAX_ROWS).contains(count));
+    count.ok_or_else(|| Error::new(format!("the command needs a number from 1 to {}", number(MAX_ROWS as u64))).at(argument))
+}
+
+impl Session {
+    /// `line` is without its colon.
+    pub(crate) fn command(&mut self, line: &str, host: &dyn Host, stop: Stop<'_>) -> Result<Reply, Error> {
+        let (name, argument) = line.split_once(char::is_whitespace).map_or((line, ""), |(name, argument)| (name, argument.trim()));
+        match name {
+            "help" => Ok(Output::Text(help()).into()),
+            "quit" | "q" => Ok(Output::Quit.into()),
+            "tables" => Ok(self.tables()),
+            "columns" => {
+                let columns = match argument {
+                    "" => self.current()?.1.clone(),
+                    name => self.chain.columns(&table(&self.chain, &self.names, name)?.from),
+                };
+                let shown = |name: &String| if columns.sensitive.contains(name) { "***" } else { "values" }.to_owned();
+                let rows = columns.all.iter().map(|column| [column.name.clone(), column.ty.to_string(), shown(&column.name)]);
+                Ok(list(["column", "type", "shows"], rows))
+            }
+            "limit" => {
+                self.limit = count(argument)?;
+                Ok(Reply::default())
+            }
+            "record" => self.record(if argument.is_empty() { 1 } else { count(argument)? }, stop),
+            "sql" => {
+                let mut chain = self.chain.clone();
+                let last = chain.close(&self.current()?.0, None)?.from;
+                let text: String = chain.leading_to(&last).1.iter().map(|step| step.text()).collect();
+                Ok(Output::Text(if text.is_empty() { Select::of(&last).sql() } else { text }).into())
+            }
+            "step" => self.step(argument, stop),
+            "export" => self.export(argument, host, stop),
+            _ => Err(Error::unknown("command", name, COMMANDS.iter().map(|(name, ..)| *name), "`:help` lists the commands")),
+        }
+    }
+
+    fn tables(&self) -> Reply {
+        let catalog = &self.chain.catalog;
+        let tables = catalog.tables.iter().filter(|(name, _)| !self.names.contains_key(*name)).map(|(name, entry)| {
+            let scenario = catalog.pipelines.get(entry.pipeline).map(|pipeline| pipeline.slug.clone());
+            [name.clone(), entry.kind.to_owned(), scenario.unwrap_or_default()]
+        });
+        list(["table", "kind", "scenario"], tables.chain(self.names.keys().map(|name| [name.clone(), "result".to_owned(), String::new()])))
+    }
+
+    /// `position` counts from 1.
+    fn record(&self, position: usize, stop: Stop<'_>) -> Result<Reply, Error> {
+        let (select, _) = self.current()?;
+        let (mut rows, _) = self.first(&self.chain.plan(select)?, select, position, stop)?;
+        if rows.table.rows.len() < position {
+            return Err(Error::new(format!("the table has only {}", plural(rows.table.rows.len() as u64, "row"))));
+        }
+        rows.table.rows.drain(..position - 1);
+        Ok(Output::Record(rows).into())
+    }
+
+    /// Shows the next source or step of a scenario with its counts, so it reads all rows.
+    fn step(&mut self, argument: &str, stop: Stop<'_>) -> Result<Reply, Error> {
+        let catalog = std::sync::Arc::clone(&self.chain.catalog);
+        let slugs = || catalog.scenarios.keys().map(String::as_str);
+        let (slug, at) = match (argument, self.stepping.take()) {
+            ("", Some(stepping)) => stepping,
+            ("", None) if catalog.scenarios.len() == 1 => (slugs().collect(), 0),
+            ("", None) => {
+                let help = format!("write `:step {}`; `:tables` shows all scenarios", slugs().next().unwrap_or("SCENARIO"));
+                return Err(Error::new("`:step` needs a scenario to start with").help(help));
+            }
+            (name, _) => (runi_model::name::slug(name), 0),
+        };
+        let unknown = || Error::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
+        let names = catalog.scenarios.get(&slug).ok_or_else(unknown)?;
+        let (name, entry) = names.get(at).and_then(|name| catalog.tables.get_key_value(name)).ok_or_else(unknown)?;
+        let select = Select::of(name);
+        let plan = self.chain.plan(&select)?;
+        let (found, record) = rows::find(&plan, Wanted::First { limit: self.limit, enough: None }, &catalog.options, stop)?;
+        let mut note = format!("{} of {}: the {} `{name}`", at + 1, names.len(), entry.kind);
+        if let Some(stage) = record.stages.iter().find(|stage| stage.name == view(&entry.node)) {
+            let (read, passed) = (plural(stage.rows_in, "row"), number(stage.passed));
+            let _ = write!(
+                note,
+                " reads {read}; {passed} passed, {} filtered, {} invalid",
+                number(stage.filtered_rows()),
+                number(stage.quarantined)
+            );
+        }
+        let mut reply = self.reply(found.rows, &record);
+        reply.notes.retain(|(word, _)| *word != "Invalid");
+        reply.notes.push(("Step", note));
+        match names.get(at + 1) {
+            Some(next) => {
+                reply.notes.push(("Next", format!("`:step` runs `{next}`")));
+                self.stepping = Some((slug, at + 1));
+            }
+            None => reply.notes.push(("Finished", format!("`{slug}`; nothing was written"))),
+        }
+        self.current = Some((select, Columns::of(&plan.node)));
+        Ok(reply)
+    }
+}

@@ -1,0 +1,69 @@
+//! Why a line has no result.
+
+use runi_engine::error::{Blame, EngineError};
+use runi_lang::workspace::OpenError;
+use runi_model::diagnostic::Diagnostic;
+use runi_model::diagnostics::nearest;
+
+/// It never contains the value of a cell.
+#[derive(Debug, Clone)]
+pub struct Error {
+    /// The code of the compiler or of the engine.
+    pub code: Option<String>,
+    pub message: String,
+    pub help: Option<String>,
+    /// The text that is wrong. The line may contain it.
+    pub culprit: Option<String>,
+    pub blame: Blame,
+}
+
+impl Error {
+    #[must_use]
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { code: None, message: message.into(), help: None, culprit: None, blame: Blame::Data }
+    }
+
+    pub(crate) fn help(self, help: impl Into<String>) -> Self {
+        Self { help: Some(help.into()), ..self }
+    }
+
+    pub(crate) fn at(self, culprit: &str) -> Self {
+        Self { culprit: Some(culprit.to_owned()), ..self }
+    }
+
+    /// `otherwise` is the help if none of the `known` names is similar.
+    pub(crate) fn unknown<'k>(kind: &str, name: &str, known: impl IntoIterator<Item = &'k str>, otherwise: &str) -> Self {
+        let help = nearest(name, known).map_or_else(|| otherwise.to_owned(), |similar| format!("did you mean `{similar}`?"));
+        Self::new(format!("unknown {kind} `{name}`")).at(name).help(help)
+    }
+
+    /// `text` is the content of the diagnostic's file.
+    pub(crate) fn of_compiler(diagnostic: &Diagnostic, text: &str) -> Self {
+        let culprit = diagnostic.place.text_range().and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
+        Self {
+            code: Some(diagnostic.code.clone()),
+            help: diagnostic.help.clone().or_else(|| diagnostic.fixes.first().map(|fix| fix.title.clone())),
+            culprit: culprit.map(str::to_owned),
+            ..Self::new(&diagnostic.message)
+        }
+    }
+
+    pub(crate) fn stopped() -> Self {
+        Self { blame: Blame::Interrupted, ..Self::new("the query was stopped") }
+    }
+}
+
+impl From<EngineError> for Error {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::Interrupted => Self::stopped(),
+            error => Self { code: Some(error.code().to_owned()), blame: error.blame(), ..Self::new(error.to_string()) },
+        }
+    }
+}
+
+impl From<OpenError> for Error {
+    fn from(error: OpenError) -> Self {
+        Self { blame: Blame::Environment, ..Self::new(error.to_string()) }
+    }
+}

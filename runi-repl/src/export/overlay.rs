@@ -1,0 +1,35 @@
+//! A directory with files that are not written yet.
+
+use runi_lang::workspace::files::{Entry, Scope, Stat};
+use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy};
+use std::io;
+
+/// It has no directory for a cache, so a check of it writes nothing.
+#[derive(Debug)]
+pub(super) struct Overlay {
+    pub disk: WorkingCopy,
+    pub new: MemoryTree,
+}
+
+impl FileTree for Overlay {
+    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+        let mut entries = [self.disk.list(scope)?, self.new.list(scope)?].concat();
+        entries.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(entries)
+    }
+
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        self.new.read(path).or_else(|_| self.disk.read(path))
+    }
+
+    fn stat(&self, path: &str) -> Option<Stat> {
+        self.new.stat(path).or_else(|| self.disk.stat(path))
+    }
+
+    fn names(&self, dir: &str) -> Vec<String> {
+        let mut names = [self.disk.names(dir), self.new.names(dir)].concat();
+        names.sort();
+        names.dedup();
+        names
+    }
+}

@@ -1,0 +1,41 @@
+//! The lines of earlier sessions. They are in a file that only the user can read, outside of all workspaces. It never has results.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+/// The number of lines that are kept.
+pub const LINES: usize = 1_000;
+
+#[derive(Debug)]
+pub struct History {
+    path: PathBuf,
+}
+
+impl History {
+    /// Opens the file, and returns its lines.
+    ///
+    /// # Errors
+    /// When the user has no home directory, or when it cannot be written.
+    pub fn open() -> io::Result<(Self, Vec<String>)> {
+        let directory = runi_state::user_directory("repl")?;
+        let path = directory.join("history");
+        if !path.exists() {
+            runi_state::create_private_file(&directory, &path, b"")?;
+        }
+        let mut lines: Vec<String> = String::from_utf8_lossy(&std::fs::read(&path)?).lines().map(str::to_owned).collect();
+        if lines.len() > 2 * LINES {
+            lines.drain(..lines.len() - LINES);
+            runi_state::write_file(&path, (lines.join("\n") + "\n").as_bytes())?;
+        }
+        Ok((Self { path }, lines))
+    }
+
+    /// Several sessions can add lines at the same time.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn add(&self, line: &str) -> io::Result<()> {
+        OpenOptions::new().append(true).open(&self.path)?.write_all(format!("{}\n", line.replace('\n', " ")).as_bytes())
+    }
+}

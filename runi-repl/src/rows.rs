@@ -1,0 +1,185 @@
+//! Runs a plan, and stops it as soon as there are enough rows. The rows never reach a disk.
+
+use crate::chain::Plan;
+use crate::error::Error;
+use arrow::array::RecordBatch;
+use runi_engine::connector::{Connector, Sink};
+use runi_engine::error::EngineError;
+use runi_engine::run::{RunOptions, run};
+use runi_engine::sink::{Batch, Ending, Published, SinkSpec, Staged, StagedOutput};
+use runi_engine::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_model::ir::{Format, Location};
+use runi_model::record::RunRecord;
+use runi_model::schema::Column;
+use runi_model::types::DataType;
+use runi_test::table::{Row, Table};
+use runi_test::view;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const SCHEME: &str = "session";
+
+/// The planner recurses as deeply as expressions nest.
+const STACK_SIZE: usize = 64 << 20;
+
+/// The first rows of a table. Sensitive cells contain `***`.
+#[derive(Debug, Clone, Default)]
+pub struct Rows {
+    pub table: Table,
+    /// The type of each column. It is empty for lists that the shell makes itself.
+    pub types: Vec<DataType>,
+    pub has_more: bool,
+}
+
+/// What is kept of the rows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Wanted {
+    /// Up to `limit` rows. The run ends early when it has got `enough` rows.
+    First { limit: usize, enough: Option<usize> },
+    /// The number of all rows, and a digest that does not depend on their order.
+    Digest,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub rows: Rows,
+    pub count: usize,
+    pub digest: u128,
+    /// Whether the run has done all that was needed.
+    is_done: bool,
+}
+
+/// When a run is given up.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stop<'a> {
+    pub flag: &'a AtomicBool,
+    /// Only for previews. They also wait for the end of their run, so that stopped runs do not pile up.
+    pub deadline: Option<Instant>,
+}
+
+pub(crate) fn find(plan: &Plan, wanted: Wanted, options: &RunOptions, stop: Stop<'_>) -> Result<(Found, RunRecord), Error> {
+    // One more row tells whether the table goes on.
+    let limit = if let Wanted::First { limit, .. } = wanted { limit + 1 } else { usize::MAX >> 1 };
+    let location = Location::new(format!("{SCHEME}://rows"), Format::Arrow);
+    let pipeline = view::masked(&plan.pipeline, plan.pipeline.nodes.clone(), &plan.node, limit, location);
+    let collector = Collector { wanted, found: Arc::default(), interrupt: Arc::default() };
+    let options = RunOptions {
+        connectors: options.connectors.clone().with(SCHEME, Arc::new(collector.clone())),
+        interrupt: Arc::clone(&collector.interrupt),
+        // With several workers, the same line would show other rows each time.
+        workers: Some(1),
+        recorded: false,
+        progress: Arc::default(),
+        claims: Default::default(),
+        ..options.clone()
+    };
+    let (sender, receiver) = channel();
+    let thread = std::thread::Builder::new().name("query".to_owned()).stack_size(STACK_SIZE);
+    thread.spawn(move || sender.send(run(&pipeline, &options)).is_ok()).map_err(EngineError::io("start", "a thread"))?;
+    let outcome = loop {
+        match receiver.recv_timeout(Duration::from_millis(10)) {
+            Ok(outcome) => break outcome,
+            Err(RecvTimeoutError::Disconnected) => return Err(Error::new("the query has ended without a result")),
+            Err(RecvTimeoutError::Timeout) if stop.flag.load(Relaxed) || stop.deadline.is_some_and(|end| Instant::now() > end) => {
+                collector.interrupt.store(true, Relaxed);
+                // A join can take seconds to notice this. It ends by itself.
+                if stop.deadline.is_none() {
+                    return Err(Error::stopped());
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+    };
+    let mut found = std::mem::take(&mut *collector.found());
+    match outcome.error {
+        Some(EngineError::Interrupted) if found.is_done => {}
+        Some(error) => return Err(error.into()),
+        None => {}
+    }
+    let columns = &plan.node.schema.columns;
+    found.rows.table.columns = columns.iter().map(|column| column.name.clone()).collect();
+    found.rows.types = columns.iter().map(|Column { ty, .. }| ty.clone()).collect();
+    Ok((found, outcome.record))
+}
+
+/// The place to which the run writes.
+#[derive(Debug, Clone)]
+struct Collector {
+    wanted: Wanted,
+    found: Arc<Mutex<Found>>,
+    interrupt: Arc<AtomicBool>,
+}
+
+impl Collector {
+    fn found(&self) -> MutexGuard<'_, Found> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connector for Collector {
+    fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
+        Err(EngineError::NoConnector { path: spec.location.path.clone() })
+    }
+
+    fn write(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+        Ok(Box::new(self.clone()))
+    }
+
+    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
+        plans.iter().map(|_| Ok(Ending::Published)).collect()
+    }
+}
+
+impl Sink for Collector {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+        let table = Table::from_batches(&batch.schema(), std::slice::from_ref(batch))
+            .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message })?;
+        let mut found = self.found();
+        found.count += table.rows.len();
+        match self.wanted {
+            Wanted::Digest => found.digest = table.rows.iter().map(digest).fold(found.digest, u128::wrapping_add),
+            Wanted::First { limit, enough } => {
+                let rows = std::mem::take(&mut found.rows.table.rows).into_iter().chain(table.rows).take(limit).collect();
+                found.rows.table = Table { rows, ..table };
+                found.rows.has_more = found.count > limit;
+                if enough.is_some_and(|enough| found.count >= enough) {
+                    found.is_done = true;
+                    self.interrupt.store(true, Relaxed);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
+        Ok(self)
+    }
+}
+
+impl StagedOutput for Collector {
+    fn published(&self) -> Published {
+        Published { path: PathBuf::from(SCHEME), bytes: 0, digest: String::new(), rows: self.found().count as u64 }
+    }
+
+    /// Only a run without errors gets here. Nothing has to be published, so it ends before it writes a journal.
+    fn prepare(&mut self, _: &Batch) -> Result<serde_json::Value, EngineError> {
+        self.found().is_done = true;
+        Err(EngineError::Interrupted)
+    }
+
+    fn keep(&mut self, _: bool) {}
+}
+
+fn digest(row: &Row) -> u128 {
+    let mut hasher = blake3::Hasher::new();
+    for cell in row {
+        hasher.update(&cell.as_ref().map_or(usize::MAX, String::len).to_le_bytes());
+        hasher.update(cell.as_deref().unwrap_or_default().as_bytes());
+    }
+    let mut bytes = [0; 16];
+    hasher.finalize_xof().fill(&mut bytes);
+    u128::from_le_bytes(bytes)
+}

@@ -1,0 +1,157 @@
+//! Splits a line into tokens, and finds its parts. The compiler parses the expressions.
+
+use crate::error::Error;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Word,
+    /// In double quotes.
+    Name,
+    /// In single quotes.
+    Text,
+    Number,
+    Sign,
+    /// A quote that is not closed.
+    Open,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Token<'l> {
+    pub kind: Kind,
+    pub text: &'l str,
+    /// The offset in the line.
+    pub at: usize,
+}
+
+impl Token<'_> {
+    /// Whether it is this sign or keyword.
+    pub(crate) fn is(&self, text: &str) -> bool {
+        self.text.eq_ignore_ascii_case(text)
+    }
+
+    pub(crate) fn touches(&self, next: &Self) -> bool {
+        self.at + self.text.len() == next.at
+    }
+
+    /// The name of a column or a table, without quotes.
+    pub(crate) fn name(&self) -> Option<String> {
+        match self.kind {
+            Kind::Word => Some(self.text.to_owned()),
+            Kind::Name => Some(self.text.get(1..self.text.len() - 1)?.replace("\"\"", "\"")),
+            _ => None,
+        }
+    }
+
+    /// 1 if it opens a bracket, and -1 if it closes one.
+    fn depth(&self) -> isize {
+        isize::from(matches!(self.text, "(" | "[" | "{")) - isize::from(matches!(self.text, ")" | "]" | "}"))
+    }
+}
+
+pub(crate) fn is_word(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// The tokens of any text, without comments.
+pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
+    let (mut tokens, mut rest) = (Vec::new(), line.trim_start());
+    while let Some(first) = rest.chars().next() {
+        let until = |end: &dyn Fn(char) -> bool| rest.find(end).unwrap_or(rest.len());
+        let (kind, length) = match first {
+            _ if first == '#' || rest.starts_with("--") => (None, until(&|c| c == '\n')),
+            _ if rest.starts_with("/*") => (None, rest.find("*/").map_or(rest.len(), |end| end + 2)),
+            '"' | '\'' => match quoted(rest, first) {
+                Some(length) => (Some(if first == '"' { Kind::Name } else { Kind::Text }), length),
+                None => (Some(Kind::Open), rest.len()),
+            },
+            '0'..='9' => (Some(Kind::Number), until(&|c| !is_word(c) && c != '.')),
+            _ if is_word(first) => (Some(Kind::Word), until(&|c| !is_word(c))),
+            _ if ["||", "==", "!=", "<>", "<=", ">="].iter().any(|sign| rest.starts_with(sign)) => (Some(Kind::Sign), 2),
+            _ => (Some(Kind::Sign), first.len_utf8()),
+        };
+        let (text, after) = rest.split_at(length);
+        tokens.extend(kind.map(|kind| Token { kind, text, at: line.len() - rest.len() }));
+        rest = after.trim_start();
+    }
+    tokens
+}
+
+/// The length of a quoted text. Two quotes stand for one.
+fn quoted(text: &str, quote: char) -> Option<usize> {
+    let mut chars = text.char_indices().skip(1).peekable();
+    while let Some((at, c)) = chars.next() {
+        if c == quote && chars.next_if(|(_, next)| *next == quote).is_none() {
+            return Some(at + 1);
+        }
+    }
+    None
+}
+
+/// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag to the scenario.
+pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
+    let mut tokens = lex(line);
+    tokens.pop_if(|last| last.is(";"));
+    let mut open = Vec::new();
+    for token in &tokens {
+        if token.kind == Kind::Open {
+            return Err(Error::new("this quote is not closed").at(token.text));
+        }
+        if token.text.contains(char::is_control) {
+            return Err(Error::new("the line contains a control character").help("in a text, write `chr(10)` for a line break"));
+        }
+        match token.depth() {
+            1 => open.push(token.text),
+            -1 if !matches!((open.pop(), token.text), (Some("("), ")") | (Some("["), "]") | (Some("{"), "}")) => {
+                return Err(Error::new(format!("this `{}` has no opening bracket", token.text)).at(token.text));
+            }
+            _ => {}
+        }
+    }
+    match open.pop() {
+        Some(bracket) => Err(Error::new(format!("a `{bracket}` is not closed"))),
+        None => Ok(tokens),
+    }
+}
+
+/// Whether a text can run. It goes on in the next line if a bracket is open, or if it ends with `|` or a comma.
+#[must_use]
+pub fn is_complete(text: &str) -> bool {
+    let tokens = lex(text);
+    let goes_on = tokens.last().is_some_and(|last| last.is("|") || last.is(",")) || tokens.iter().map(Token::depth).sum::<isize>() > 0;
+    !goes_on || tokens.last().is_some_and(|last| last.kind == Kind::Open)
+}
+
+/// The positions of a sign or a keyword outside of brackets.
+pub(crate) fn find<'a>(tokens: &'a [Token<'_>], text: &'a str) -> impl Iterator<Item = usize> + 'a {
+    let mut depth = 0;
+    tokens.iter().enumerate().filter_map(move |(at, token)| {
+        depth += token.depth();
+        (depth == 0 && token.is(text)).then_some(at)
+    })
+}
+
+/// The parts between the separators that are outside of brackets.
+pub(crate) fn split<'a, 'l>(tokens: &'a [Token<'l>], separator: &str) -> Vec<&'a [Token<'l>]> {
+    let mut start = 0;
+    let ends = find(tokens, separator).chain([tokens.len()]);
+    ends.map(|end| tokens.get(std::mem::replace(&mut start, end + 1)..end).unwrap_or_default()).collect()
+}
+
+/// The tokens on one line. `write` gives the text of the token at a position, and how many tokens this text replaces.
+pub(crate) fn join(tokens: &[Token<'_>], mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, Error>) -> Result<String, Error> {
+    let (mut text, mut at) = (String::new(), 0);
+    while let Some(token) = tokens.get(at) {
+        if at.checked_sub(1).and_then(|before| tokens.get(before)).is_some_and(|before| !before.touches(token)) {
+            text.push(' ');
+        }
+        let (part, count) = write(at)?.unwrap_or_else(|| (token.text.to_owned(), 1));
+        text.push_str(&part);
+        at += count;
+    }
+    Ok(text)
+}
+
+/// A text in SQL.
+pub(crate) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
