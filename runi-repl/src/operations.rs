@@ -199,7 +199,7 @@ impl Chain {
         let select = if can_share { select } else { self.open(select)?.0 };
         let scope = Scope { columns: self.columns(&select.from), is_value: select.is_value };
         let key = |key: &[Token<'_>]| match key {
-            [minus, rest @ ..] if minus.is("-") => Ok(format!("{} desc", scope.expression(rest, false)?)),
+            [minus, rest @ ..] if minus.is("-") && !rest.is_empty() => Ok(format!("{} desc", scope.expression(rest, false)?)),
             key => scope.expression(key, false),
         };
         let keys = split(tokens, ",").into_iter().map(key).collect::<Result<Vec<_>, Error>>()?.join(", ");

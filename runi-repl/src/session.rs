@@ -135,6 +135,9 @@ impl Session {
             return Ok(Reply::default());
         }
         let (name, tokens) = named(&tokens);
+        if tokens.is_empty() {
+            return Err(Error::new("a table or a query is missing after `=`").help("write `NAME = _` for the last result"));
+        }
         let mut select = self.lower(tokens)?;
         if let Some(name) = name {
             if !name.starts_with(char::is_alphabetic) || OPERATIONS.iter().any(|(operation, _)| operation.eq_ignore_ascii_case(name)) {

@@ -75,6 +75,14 @@ fn a_wrong_line_is_marked_and_ends_a_script() {
 }
 
 #[test]
+fn no_guessed_rule_leaves_out_a_row() {
+    let space = Space::empty();
+    space.write("day_1.csv", (0..200).fold("id,n\n".to_owned(), |text, id| format!("{text}{id},1\n")));
+    space.write("day_2.csv", "id,n\n1,\n");
+    assert_eq!(results(&space, &["."], &["count"]), [json!([{ "count": 201 }])]);
+}
+
+#[test]
 fn sensitive_values_stay_hidden() {
     let space = shop();
     let found = results(&space, &[], &["x = Large | derive loud = upper(email)", "select id, length(loud) as n from x | take 1"]);

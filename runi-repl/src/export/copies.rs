@@ -48,8 +48,6 @@ pub(super) struct Copies {
     /// The name and the text of each.
     pub sources: Vec<(String, String)>,
     pub steps: Vec<(String, String)>,
-    /// Reusable steps that only their own file can see.
-    pub definitions: Vec<String>,
     /// Contracts that read outputs.
     pub contracts: Vec<Contract>,
     /// The table `sources` or `sinks` of an environment, the key of a copied item there, and its name in the new scenario.
@@ -128,21 +126,14 @@ impl Copies {
         for node in ancestors(pipeline, entry.node.id).into_iter().filter_map(|at| pipeline.nodes.get(at)) {
             let own = view(node);
             if node.name.ends_with("#window") {
-                self.tags.extend(
-                    scenario
-                        .window
-                        .iter()
-                        .map(|window| part(&text, window.range).to_owned())
-                        .filter(|tag| !self.tags.contains(tag))
-                        .collect::<Vec<_>>(),
-                );
+                scenario.window.iter().for_each(|window| add_once(&mut self.tags, part(&text, window.range).to_owned()));
             } else if let Some(source) = scenario.sources.iter().find(|source| source.view() == own) {
                 let arguments: Vec<String> = source.args.items.iter().filter(|arg| !is_one_of(arg, ONLY_NEW)).map(argument).collect();
                 self.add_view(true, own, format!("  @source({}) as {own}\n", arguments.join(", ")))?;
                 self.bindings.push(("sources", format!("{}.{own}", pipeline.slug), own.to_owned()));
             } else {
                 let step = scenario.steps.iter().find(|step| step.view() == own).ok_or_else(changed)?;
-                let copy = self.step(step, (pipeline, node), (&file, scenario), &text);
+                let copy = Self::step(step, (pipeline, node), (&file, scenario), &text);
                 self.add_view(false, own, copy)?;
             }
         }
@@ -167,13 +158,7 @@ impl Copies {
     }
 
     /// A step that names its input and its domain, because it gets other neighbours.
-    fn step(
-        &mut self,
-        step: &StepUse,
-        (pipeline, node): (&Pipeline, &Node),
-        (file, scenario): (&FeatureFile, &Scenario),
-        text: &str,
-    ) -> String {
+    fn step(step: &StepUse, (pipeline, node): (&Pipeline, &Node), (file, scenario): (&FeatureFile, &Scenario), text: &str) -> String {
         let version = step.version.as_ref().map(|version| format!("@{}", version.value)).unwrap_or_default();
         let mut arguments = vec![format!("name={}{version}", step.name.value)];
         let (input, is_reused) = match &node.kind {
@@ -184,11 +169,7 @@ impl Copies {
         let is_used = |version: Option<u32>| step.version.as_ref().is_none_or(|used| Some(used.value) == version);
         let beside = file.steps.iter().find(|own| own.name.value == step.name.value && is_used(own.version.as_ref().map(|own| own.value)));
         let domain = step.domain.as_ref().or(beside.map_or(scenario.module.domain.as_ref(), |own| own.module.domain.as_ref()));
-        match domain {
-            _ if !is_reused => {}
-            Some(domain) => arguments.push(format!("domain={}", domain.value)),
-            None => beside.into_iter().for_each(|own| add_once(&mut self.definitions, part(text, own.range).to_owned())),
-        }
+        arguments.extend(domain.filter(|_| is_reused).map(|domain| format!("domain={}", domain.value)));
         arguments.extend(input.and_then(|id| pipeline.nodes.get(id.index())).map(|input| format!("from={}", view(input))));
         arguments.extend(step.args.items.iter().map(argument));
         let alias = step.alias.as_ref().map(|alias| format!(" as {}", alias.value)).unwrap_or_default();

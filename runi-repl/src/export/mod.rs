@@ -66,7 +66,7 @@ impl Names {
         if !is_plain || name.len() > 80 {
             return Err(Error::new("`:export` needs a name of letters, digits and `-`").at(name).help("write `:export large-trades`"));
         }
-        let file = runi_interop::snake_case(name);
+        let file = slug(&runi_interop::snake_case(name)).replace('-', "_");
         let mut title = file.replace('_', " ");
         title.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
         Ok(Self { contract: runi_interop::contract_name(&file), file, title })
@@ -232,7 +232,6 @@ fn settings(environment: &Environment, copies: &Copies, slug: &str) -> String {
 fn feature(names: &Names, copies: &Copies, steps: &[&Step]) -> String {
     let Names { file, title, contract } = names;
     let mut text = format!("Feature: {title}\n\n");
-    text.extend(copies.definitions.iter().map(|definition| format!("{definition}\n\n")));
     text.extend(copies.above.iter().map(|tag| format!("{tag}\n")));
     let _ = writeln!(text, "Scenario: {title}");
     text.extend(copies.sources.iter().map(|(_, source)| source.as_str()));

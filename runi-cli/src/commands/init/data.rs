@@ -8,6 +8,7 @@ use crate::shell::{Shell, Tone};
 use runi_interop::import::{Format, Input, Options, import};
 use runi_interop::{annotate, contract_name, snake_case};
 use runi_lang::syntax::write;
+use runi_model::contract::FieldRules;
 use runi_model::ir::{Location, scheme};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -23,7 +24,7 @@ struct Dataset {
     sample: PathBuf,
 }
 
-pub(super) fn infer(target: &Path, data: &[PathBuf], global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
+pub(super) fn infer(target: &Path, data: &[PathBuf], rows: Option<u64>, global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
     let mut datasets: BTreeMap<String, Dataset> = BTreeMap::new();
     for path in data {
         if path.to_str().and_then(scheme).is_some() {
@@ -47,7 +48,7 @@ pub(super) fn infer(target: &Path, data: &[PathBuf], global: &Global, shell: &Sh
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned())];
     for dataset in datasets.values() {
         let view = snake_case(&dataset.name);
-        let (contract, arguments) = dataset.contract(shell)?;
+        let (contract, arguments) = dataset.contract(rows, shell)?;
         written.push((format!("contracts/{view}.contract"), contract));
         written.push((format!("features/{view}.dsl"), dataset.feature(&view, &arguments)));
         if Path::new(&dataset.path).is_absolute() {
@@ -110,13 +111,17 @@ impl Dataset {
     }
 
     /// The text of the contract, and the arguments that its source needs.
-    fn contract(&self, shell: &Shell) -> Result<(String, Vec<String>), CommandError> {
-        let options = Options { name: Some(self.name.clone()), ..Options::default() };
+    fn contract(&self, rows: Option<u64>, shell: &Shell) -> Result<(String, Vec<String>), CommandError> {
+        let options = Options { name: Some(self.name.clone()), rows, ..Options::default() };
         let name = self.sample.to_string_lossy();
         let input = Input { name: &name, bytes: &[], path: Some(&self.sample), options: &options };
         let format = Format::guess(&name, &[]).ok_or_else(|| CommandError::usage(format!("the format of `{name}` cannot be detected")))?;
         let mut imported = import(format, &input)?;
         imported.contracts.iter_mut().for_each(|contract| contract.name.clone_from(&self.name));
+        for contract in imported.contracts.iter_mut().filter(|_| rows.is_some()) {
+            contract.keys.clear();
+            contract.fields.iter_mut().for_each(|field| field.rules = FieldRules::default());
+        }
         for loss in &imported.losses {
             shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
         }

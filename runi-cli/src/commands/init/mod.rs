@@ -78,7 +78,7 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
-        let Inferred { files, found } = infer(&target, &args.from, global, shell)?;
+        let Inferred { files, found } = infer(&target, &args.from, None, global, shell)?;
         refuse_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
         for (path, text) in &files {
             write_new(&target.join(path), text)?;
@@ -108,7 +108,9 @@ pub(super) struct Inferred {
 }
 
 /// The workspace in `target` that reads data files, a database or brokers. Nothing is written.
-pub(super) fn infer(target: &Path, from: &[PathBuf], global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
+///
+/// With `rows`, it reads only so many rows of a file. The contract then has types but no rules, because later rows may break them.
+pub(super) fn infer(target: &Path, from: &[PathBuf], rows: Option<u64>, global: &Global, shell: &Shell) -> Result<Inferred, CommandError> {
     if from.first().and_then(|url| runi_model::ir::scheme(url.to_str()?)) == Some(runi_model::ir::KAFKA) {
         return topics::infer(target, from, shell);
     }
@@ -122,7 +124,7 @@ pub(super) fn infer(target: &Path, from: &[PathBuf], global: &Global, shell: &Sh
     {
         return database::of_file(target, system, &global.directory().join(file), shell);
     }
-    data::infer(target, from, global, shell)
+    data::infer(target, from, rows, global, shell)
 }
 
 /// The name of the directory, if it can be the name of a workspace.

@@ -16,6 +16,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The number of rows from which the types of a file are guessed. A file can be too large to be read before the first line.
+const SAMPLE: u64 = 100_000;
+
 #[derive(Debug, Clone)]
 pub(super) struct Origin {
     /// The paths of its data are absolute.
@@ -70,7 +73,7 @@ impl Origin {
     }
 
     fn of_data(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {
-        let files = init::infer(&self.scratch, &self.args.data, &self.global, shell)?.files;
+        let files = init::infer(&self.scratch, &self.args.data, Some(SAMPLE), &self.global, shell)?.files;
         let global = Global { files: Some(Arc::new(MemoryTree::new(files))), env: None, variables: Vec::new(), ..self.global.clone() };
         Ok(match workspace::select_pipelines(&global, &[], false, shell)? {
             Ok((workspace, pipelines)) => Ok(Catalog::of_data(pipelines, &self.hidden()?, self.options(&workspace, &self.scratch))),
@@ -111,7 +114,9 @@ impl Host for Origin {
             return Ok(None);
         }
         // The start of the shell has shown the warnings.
-        init::infer(root, &self.args.data, &self.global, &Shell::recording(true)).map(|inferred| Some(inferred.files)).map_err(of_command)
+        init::infer(root, &self.args.data, Some(SAMPLE), &self.global, &Shell::recording(true))
+            .map(|inferred| Some(inferred.files))
+            .map_err(of_command)
     }
 
     fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, Error> {
