@@ -10,6 +10,7 @@ use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use origin::Origin;
+use runi_engine::error::EngineError;
 use runi_model::interval::Interval;
 use runi_repl::{Output, Session, is_complete, render};
 use signal_hook::consts::SIGINT;
@@ -64,7 +65,7 @@ pub(super) fn exec(args: &ReplArgs, global: &Global, shell: &Shell) -> Result<Ex
 struct Runner<'a> {
     origin: &'a Origin,
     shell: &'a Shell,
-    /// Ctrl-C sets it. If it is set already, as between two queries, Ctrl-C ends the process.
+    /// Ctrl-C sets it. If it is set already, as between two lines of a script, Ctrl-C ends the process.
     stop: Arc<AtomicBool>,
 }
 
@@ -83,23 +84,27 @@ impl<'a> Runner<'a> {
             Ok(session) => session,
             Err(exit) => return Ok(exit),
         };
+        let mut run = |line: &str| {
+            self.stop.store(false, Relaxed);
+            let goes_on = self.line(&mut session, line);
+            // A signal also ends the script if it comes too late for the query.
+            if self.stop.swap(true, Relaxed) && goes_on.is_ok() { Err(CommandError::from(EngineError::Interrupted)) } else { goes_on }
+        };
         let mut text = String::new();
         for line in lines {
             text.push_str(&line.map_err(CommandError::io("read", "the standard input"))?);
             if !is_complete(&text) {
                 text.push('\n');
-            } else if !self.line(&mut session, &std::mem::take(&mut text))? {
+            } else if !run(&std::mem::take(&mut text))? {
                 return Ok(Exit::Ok);
             }
         }
-        self.line(&mut session, &text).map(|_| Exit::Ok)
+        run(&text).map(|_| Exit::Ok)
     }
 
     /// Returns whether the session goes on.
     fn line(&self, session: &mut Session, line: &str) -> Result<bool, CommandError> {
-        self.stop.store(false, Relaxed);
         let reply = session.run(line, self.origin, &self.stop);
-        self.stop.store(true, Relaxed);
         let reply = reply.map_err(|error| explained(error, line, self.origin.width()))?;
         let (shell, width) = (self.shell, self.origin.width());
         match (&reply.output, self.origin.args.format) {

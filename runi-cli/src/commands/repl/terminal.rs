@@ -14,9 +14,11 @@ use rustyline::hint::{Hint, Hinter};
 use rustyline::history::DefaultHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{
-    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler, Helper, RepeatCount,
+    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler, Helper, KeyEvent, Movement,
+    RepeatCount,
 };
 use std::io::IsTerminal;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The session, for the threads that load it and that compute previews.
@@ -104,9 +106,10 @@ impl Helper for Assistant {}
 
 /// Each key stops the preview before the editor moves the cursor.
 impl ConditionalEventHandler for Previews {
-    fn handle(&self, _: &Event, _: RepeatCount, _: bool, _: &EventContext<'_>) -> Option<Cmd> {
+    fn handle(&self, event: &Event, _: RepeatCount, _: bool, context: &EventContext<'_>) -> Option<Cmd> {
         self.cancel();
-        None
+        // Otherwise, the editor would leave the lines of the preview on the screen.
+        (event.get(0) == Some(&KeyEvent::ctrl('C')) && !context.line().is_empty()).then_some(Cmd::Kill(Movement::WholeBuffer))
     }
 }
 
@@ -134,6 +137,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
     shell.message("Type `:help`, or press Tab.");
     let mut is_first = true;
     loop {
+        runner.stop.store(false, Relaxed);
         let line = editor.readline("runi> ");
         previews.iter().for_each(Previews::cancel);
         let line = match line {
