@@ -106,54 +106,13 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
 
 /// Writes the rows to an Arrow file in a temporary directory.
 fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOptions) -> Result<(TempDir, PathBuf), EngineError> {
-    let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
-    let column = |name: &str| {
-        let quoted = quote_name(name);
-        if is_hidden(name) { format!("'{HIDDEN}' as {quoted}") } else { quoted }
-    };
-    let columns: Vec<String> = node.schema.names().map(column).collect();
-    let mut schema = node.schema.clone();
-    schema.columns.iter_mut().filter(|column| is_hidden(&column.name)).for_each(|column| column.ty = DataType::String);
-    let written = |Column { name, ty, .. }| SinkColumn { name, ty, nullable: true, mask: None, category: None };
-    let written: Vec<SinkColumn> = schema.columns.iter().cloned().map(written).collect();
-    let last = NodeId(node.id.0 + 1);
-    // One worker keeps the rows in their order.
-    let workers = if limit.is_some() { options.workers } else { Some(1) };
-    let limit = limit.map(|limit| format!(" limit {limit}")).unwrap_or_default();
-    let query = QueryNode {
-        sql: format!("select {} from shown{limit}", columns.join(", ")),
-        uses: None,
-        bindings: Bindings::new(),
-        views: vec![("shown".to_owned(), node.id)],
-        then: Vec::new(),
-        on_fail: OnFail::Fail,
-        min_group: None,
-    };
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     let path = dir.path().join("rows.arrow").to_string_lossy().replace('\\', "/");
     // The nodes are in topological order.
-    let mut nodes: Vec<Node> = pipeline.nodes.iter().take(last.index()).cloned().collect();
-    nodes.push(Node { id: last, name: "shown".to_owned(), schema, kind: NodeKind::Query(query), contract: None, ..node.clone() });
-    let sink = SinkNode {
-        name: "rows".to_owned(),
-        input: last,
-        route: Route::All,
-        location: Location::new(path.clone(), Format::Arrow),
-        mode: WriteMode::OVERWRITE,
-        partition: Vec::new(),
-        deletion_vectors: false,
-        time_travel: None,
-        metadata: false,
-        contract: None,
-        columns: written,
-        origin: Origin::default(),
-    };
-    let shown = Pipeline {
-        nodes,
-        sinks: vec![sink],
-        variables: pipeline.variables.clone(),
-        ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
-    };
+    let nodes = pipeline.nodes.iter().take(node.id.index() + 1).cloned().collect();
+    let shown = masked(pipeline, nodes, node, limit, Location::new(path.clone(), Format::Arrow));
+    // One worker keeps the rows in their order.
+    let workers = if limit.is_some() { options.workers } else { Some(1) };
     let outcome = run(&shown, &RunOptions { recorded: false, workers, ..options.clone() });
     if let Some(error) = outcome.error {
         return Err(error);
@@ -167,4 +126,51 @@ fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOp
         return Err(EngineError::BadInput { source_name: node.name.clone(), file: source.location.path.clone(), message });
     }
     Ok((dir, path.into()))
+}
+
+/// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`. Sensitive columns contain `***`.
+#[must_use]
+pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: Option<usize>, location: Location) -> Pipeline {
+    let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
+    let column = |name: &str| {
+        let quoted = quote_name(name);
+        if is_hidden(name) { format!("'{HIDDEN}' as {quoted}") } else { quoted }
+    };
+    let columns: Vec<String> = node.schema.names().map(column).collect();
+    let mut schema = node.schema.clone();
+    schema.columns.iter_mut().filter(|column| is_hidden(&column.name)).for_each(|column| column.ty = DataType::String);
+    let written = |Column { name, ty, .. }| SinkColumn { name, ty, nullable: true, mask: None, category: None };
+    let written: Vec<SinkColumn> = schema.columns.iter().cloned().map(written).collect();
+    let last = NodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
+    let limit = limit.map(|limit| format!(" limit {limit}")).unwrap_or_default();
+    let query = QueryNode {
+        sql: format!("select {} from shown{limit}", columns.join(", ")),
+        uses: None,
+        bindings: Bindings::new(),
+        views: vec![("shown".to_owned(), node.id)],
+        then: Vec::new(),
+        on_fail: OnFail::Fail,
+        min_group: None,
+    };
+    nodes.push(Node { id: last, name: "shown".to_owned(), schema, kind: NodeKind::Query(query), contract: None, ..node.clone() });
+    let sink = SinkNode {
+        name: "rows".to_owned(),
+        input: last,
+        route: Route::All,
+        location,
+        mode: WriteMode::OVERWRITE,
+        partition: Vec::new(),
+        deletion_vectors: false,
+        time_travel: None,
+        metadata: false,
+        contract: None,
+        columns: written,
+        origin: Origin::default(),
+    };
+    Pipeline {
+        nodes,
+        sinks: vec![sink],
+        variables: pipeline.variables.clone(),
+        ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone())
+    }
 }
