@@ -119,7 +119,8 @@ def use_terminal(runi, directory):
     terminal.type("\x03")
     terminal.shows("the query was stopped")
     terminal.prompt()
-    terminal.enter("select x || '?' as y from _", "item5!?")
+    terminal.enter("filter emial = 'secret6@b.co'", "E0102")
+    terminal.enter("select x || '?' as y from _ # secret7", "item5!?")
     terminal.leave()
 
     history = directory / "state/runi/repl/history"

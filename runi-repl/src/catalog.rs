@@ -83,13 +83,14 @@ impl Catalog {
         catalog
     }
 
-    /// The sources of inferred scenarios. Columns with the `hidden` names count as sensitive.
+    /// The sources of inferred scenarios. A column counts as sensitive if it, or a key inside it, has one of the `hidden` names.
     #[must_use]
     pub fn of_data(mut pipelines: Vec<Pipeline>, hidden: &BTreeSet<String>, options: RunOptions) -> Self {
+        let hidden: BTreeSet<String> = hidden.iter().map(|name| letters(name)).collect();
         let mut has_borrowed_labels = false;
         for node in pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.nodes) {
-            for name in node.schema.names().filter(|name| hidden.contains(&name.to_lowercase())) {
-                node.sensitive.push(name.to_owned());
+            for column in node.schema.columns.iter().filter(|column| is_hidden(&column.name, &column.ty, &hidden)) {
+                node.sensitive.push(column.name.clone());
                 has_borrowed_labels = true;
             }
         }
@@ -135,6 +136,20 @@ impl Catalog {
         }
         names
     }
+}
+
+/// What `E-Mail` and `email` have in common.
+fn letters(name: &str) -> String {
+    name.to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
+}
+
+fn is_hidden(name: &str, ty: &DataType, hidden: &BTreeSet<String>) -> bool {
+    hidden.contains(&letters(name))
+        || match ty {
+            DataType::Struct(fields) => fields.iter().any(|(name, ty)| is_hidden(name, ty, hidden)),
+            DataType::List(item) | DataType::Map(_, item) => is_hidden(name, item, hidden),
+            _ => false,
+        }
 }
 
 fn is_same_source(a: &Node, b: &Node) -> bool {

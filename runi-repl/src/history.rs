@@ -1,5 +1,6 @@
 //! The lines of earlier sessions. They are in a file that only the user can read, outside of all workspaces. It never has results.
 
+use crate::tokens::{join, lex};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -36,6 +37,11 @@ impl History {
     /// # Errors
     /// When the file cannot be written.
     pub fn add(&self, line: &str) -> io::Result<()> {
+        // A comment can contain a value, and it would swallow the lines after it.
+        let line = join(&lex(line), |_| Ok(None)).unwrap_or_default();
+        if line.is_empty() {
+            return Ok(());
+        }
         OpenOptions::new().append(true).open(&self.path)?.write_all(format!("{}\n", line.replace('\n', " ")).as_bytes())
     }
 }

@@ -65,6 +65,16 @@ pub(crate) fn named<'a, 'l>(tokens: &'a [Token<'l>]) -> (Option<&'l str>, &'a [T
     }
 }
 
+/// A note for each source or step that has left out invalid rows.
+pub(crate) fn invalid(record: &RunRecord) -> Vec<(&'static str, String)> {
+    let mut notes = Vec::new();
+    for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
+        let read = plural(stage.rows_in, "row");
+        notes.push(("Invalid", format!("`{}` left out {} of the {read} that it has read", stage.name, stage.quarantined)));
+    }
+    notes
+}
+
 pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
     match tokens {
         [first, next, ..] if first.is("select") && first.touches(next) && next.is("(") => find(tokens, "from").next().is_some(),
@@ -90,7 +100,14 @@ impl Session {
     pub fn run(&mut self, line: &str, host: &dyn Host, stop: &AtomicBool) -> Result<Reply, Error> {
         let mut next = self.clone();
         let stop = Stop { flag: stop, deadline: None };
-        let reply = match line.trim().strip_prefix(':') {
+        // People know these words from other shells.
+        let word = match line.trim() {
+            word if self.names.contains_key(word) || self.chain.catalog.tables.contains_key(word) => None,
+            "exit" | "quit" => Some("quit"),
+            "help" => Some("help"),
+            _ => None,
+        };
+        let reply = match word.or(line.trim().strip_prefix(':')) {
             Some(command) => next.command(command, host, stop)?,
             None => next.query(line, stop)?,
         };
@@ -111,9 +128,10 @@ impl Session {
         self.first(&plan, &select, limit, stop).ok().map(|(rows, _)| rows)
     }
 
-    /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive column.
+    /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive column. A line that `has_failed` can
+    /// have a misspelled column, or a value without its quotes, so any sensitive column in the session is enough.
     #[must_use]
-    pub fn is_private(&self, line: &str) -> bool {
+    pub fn is_private(&self, line: &str, has_failed: bool) -> bool {
         let of_tables = self.chain.catalog.tables.values().flat_map(|entry| &entry.node.sensitive);
         let own = self.chain.steps.iter().map(|step| &step.columns).chain(self.current.iter().map(|(_, columns)| columns));
         let hidden: Vec<&String> = of_tables.chain(own.flat_map(|columns| &columns.sensitive)).collect();
@@ -126,7 +144,7 @@ impl Session {
             !part.first().is_some_and(|first| first.is("take"))
                 && part.iter().any(|token| matches!(token.kind, Kind::Text | Kind::Name | Kind::Number | Kind::Open))
         };
-        (is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal)
+        (has_failed && !hidden.is_empty()) || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
     }
 
     fn query(&mut self, line: &str, stop: Stop<'_>) -> Result<Reply, Error> {
@@ -172,10 +190,7 @@ impl Session {
         if rows.has_more {
             notes.push(("Limited", format!("to {}; `:limit N` shows more", plural(self.limit as u64, "row"))));
         }
-        for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
-            let read = plural(stage.rows_in, "row");
-            notes.push(("Invalid", format!("`{}` left out {} of the {read} that it has read", stage.name, stage.quarantined)));
-        }
+        notes.extend(invalid(record));
         Reply { output: Output::Rows(rows), notes }
     }
 
@@ -226,7 +241,9 @@ impl Session {
                 && steps.is_empty()
                 && tokens.iter().filter(|token| token.is("from") || token.is("with") || token.is("(")).count() == 1
             {
-                table(&self.chain, &self.names, &name.name().unwrap_or_default())?;
+                let help = "name a file when you start the shell, as in `runi repl trades.csv`; `:tables` lists the tables";
+                let name = name.name().ok_or_else(|| Error::new("`from` needs the name of a table").at(name.text).help(help))?;
+                table(&self.chain, &self.names, &name)?;
             }
         }
         let previous = steps.get("_").map(|step| (readable_name(step), 1));

@@ -98,6 +98,23 @@ fn sensitive_values_stay_hidden() {
 }
 
 #[test]
+fn a_file_does_not_get_past_the_masks() {
+    let space = shop();
+    space.replace("features/shop.dsl", "keep id", "select id, email as contact from orders");
+    space.write("copy.jsonl", r#"{"id":1,"E-Mail":"secret","contact":"secret","to":[{"email":"secret"}]}"#);
+    assert_eq!(results(&space, &["copy.jsonl"], &["copy"]), [json!([{ "id": 1, "E-Mail": "***", "contact": "***", "to": "***" }])]);
+    space.replace("contracts/order.contract", "@pii", "@pi");
+    assert_eq!(repl(&space, &["orders.csv"], &["orders"]).exits(1).stderr_has(&["order.contract` has errors"]).stdout, "");
+}
+
+#[test]
+fn habits_from_other_shells_get_an_answer() {
+    let space = files();
+    repl(&space, &["trades.csv"], &["help", "exit", "wrong"]).exits(0).stdout_has(&["Operations:"]);
+    repl(&space, &["trades.csv"], &["select * from 'names.csv'"]).exits(1).stderr_has(&["name a file when you start"]);
+}
+
+#[test]
 fn a_scenario_runs_one_step_at_a_time() {
     let space = shop();
     let done = repl(&space, &[], &[":step", ":step", ":step", "select amount + 100 as more from _"]).exits(0);
@@ -109,9 +126,10 @@ fn a_scenario_runs_one_step_at_a_time() {
 #[test]
 fn an_explored_file_becomes_a_workspace() {
     let space = files();
+    space.write(".gitignore", "*.log\n");
     let data = ["trades.csv", "names.csv"];
     let lines = ["unused = names | count", "top = trades | sort -quantity | select id | take 2", ":export top-trades"];
-    repl(&space, &data, &lines).exits(0).stderr_has(&["the same 2 rows", "runi run top-trades"]);
+    repl(&space, &data, &lines).exits(0).stderr_has(&["the same 2 rows", "add `out/`", "runi run top-trades"]);
     assert!(!space.text("features/top_trades.dsl").contains("names") && !space.exists("contracts/names.contract"));
     space.runi(&["run", "top-trades"]).exits(0);
     assert_eq!(results(&space, &[], &["out_top_trades"]), [json!([{ "id": 4 }, { "id": 1 }])]);
@@ -125,7 +143,9 @@ fn an_explored_file_becomes_a_workspace() {
 #[test]
 fn an_export_has_only_the_steps_that_lead_to_it_and_masks_its_output() {
     let space = shop();
-    repl(&space, &[], &["x = Double | filter id = 1", ":export first"]).exits(0).stderr_has(&["Masked"]);
+    repl(&space, &[], &["x = Double | filter id = 1", ":export first"])
+        .exits(0)
+        .stderr_has(&["Masked", "`orders` left out 1 of the 4 rows"]);
     let feature = space.text("features/first.dsl");
     assert!(feature.contains("name=Large") && !feature.contains("Unused") && !feature.contains("Sum"), "{feature}");
     space.runi(&["run", "first"]).exits(0);

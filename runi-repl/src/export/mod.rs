@@ -9,7 +9,7 @@ use crate::chain::{Plan, Step, engine, pruned};
 use crate::error::Error;
 use crate::rows::{self, Stop, Wanted};
 use crate::select::{Order, Select};
-use crate::session::{Output, Reply, Session};
+use crate::session::{Output, Reply, Session, invalid};
 use copies::Copies;
 use overlay::Overlay;
 use runi_engine::error::{Blame, EngineError};
@@ -19,6 +19,7 @@ use runi_lang::workspace::{Environment, FileTree, MemoryTree, WorkingCopy, Works
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{Node, Pipeline};
 use runi_model::name::{MANIFEST, slug};
+use runi_model::record::RunRecord;
 use runi_model::text::plural;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -142,7 +143,7 @@ impl Session {
             }
             count
         });
-        let count = verified.map_err(|error| {
+        let (count, record) = verified.map_err(|error| {
             let all = inferred.as_ref().and_then(|files| files.get(MANIFEST)).map(|text| without_sources(text));
             let needed = format!("{}{settings}", all.as_deref().and_then(|text| text.get(text.find("\n[env.")?..)).unwrap_or_default());
             let error = Error { message: format!("nothing was written: {}", error.message), culprit: None, ..error };
@@ -161,6 +162,12 @@ impl Session {
                 plural(count as u64, "row")
             ),
         )];
+        // The lines may have stopped before they came to these rows.
+        notes.extend(invalid(&record));
+        let ignores_output = |text: String| text.lines().any(|line| line.trim().trim_matches('/') == "out");
+        if is_new && !std::fs::read_to_string(root.join(".gitignore")).is_ok_and(ignores_output) {
+            notes.push(("Unignored", "add `out/` to `.gitignore`, so that the rows are not committed".to_owned()));
+        }
         if !plan.node.sensitive.is_empty() {
             notes.push(("Masked", format!("`{}`; `{contract_path}` can choose other masks", plan.node.sensitive.join("`, `"))));
         }
@@ -178,8 +185,8 @@ impl Session {
         Ok(Reply { output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()), notes })
     }
 
-    /// Runs both over all rows, and returns their number if they are the same.
-    fn compare(&self, plan: &Plan, mut exported: Pipeline, options: &RunOptions, stop: Stop<'_>) -> Result<usize, Error> {
+    /// Runs both over all rows, and returns their number and the run of the scenario if they are the same.
+    fn compare(&self, plan: &Plan, mut exported: Pipeline, options: &RunOptions, stop: Stop<'_>) -> Result<(usize, RunRecord), Error> {
         let catalog = &self.chain.catalog;
         let mut intervals =
             catalog.pipelines.iter().filter(|pipeline| pipeline.interval == exported.interval && exported.interval.is_some());
@@ -190,14 +197,14 @@ impl Session {
         let mut theirs = pruned(&exported, last, catalog)?;
         theirs.node.sensitive.extend(plan.node.sensitive.iter().cloned());
         let (ours, _) = rows::find(plan, Wanted::Digest, &catalog.options, stop)?;
-        let (theirs, _) = rows::find(&theirs, Wanted::Digest, options, stop)?;
+        let (theirs, record) = rows::find(&theirs, Wanted::Digest, options, stop)?;
         if (ours.count, ours.digest, &ours.rows.table.columns) != (theirs.count, theirs.digest, &theirs.rows.table.columns) {
             let help = "the data may have changed, or the lines use a function such as `now()` or `random()`";
             return Err(
                 Error::new(format!("the scenario gives other rows than the session ({} and {})", theirs.count, ours.count)).help(help)
             );
         }
-        Ok(ours.count)
+        Ok((ours.count, record))
     }
 }
 

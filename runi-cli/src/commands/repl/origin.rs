@@ -81,7 +81,7 @@ impl Origin {
         })
     }
 
-    /// The names, in lower case, that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of
+    /// The names that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of
     /// a file would be enough to get past the masks.
     fn hidden(&self) -> Result<BTreeSet<String>, CommandError> {
         let places = self.args.data.iter().map(PathBuf::as_path).filter(|path| path.is_absolute()).chain([self.global.directory()]);
@@ -89,9 +89,19 @@ impl Origin {
         for root in places.filter_map(WorkingCopy::find).collect::<BTreeSet<_>>() {
             let mut workspace = Workspace::open(&root, None)?;
             workspace.check(workspace::engine)?;
-            names.extend(
-                workspace.contracts().iter().flat_map(|entry| entry.binding.contract.sensitive_fields()).map(|name| name.to_lowercase()),
-            );
+            let labeled: Vec<String> = workspace.contracts().iter().flat_map(|entry| entry.binding.contract.sensitive_fields()).collect();
+            // An error in a contract can lose a label, and one in a scenario can lose a column that is computed from a label.
+            let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
+            if let Some(error) = workspace.found().find(|found| found.is_error() && loses_names(&found.place.path)) {
+                let file = root.join(&error.place.path);
+                return Err(CommandError::problems(format!("cannot tell which columns to hide, because `{}` has errors", file.display()))
+                    .hint(format!("run `runi check` in `{}`, and fix them", root.display())));
+            }
+            names.extend(labeled);
+            for pipeline in workspace.pipelines(&*workspace::engine(), &[]).unwrap_or_default() {
+                names.extend(pipeline.nodes.iter().flat_map(|node| node.sensitive.iter().cloned()));
+                names.extend(pipeline.raw_quarantine.then(|| "record".to_owned()));
+            }
         }
         Ok(names)
     }

@@ -159,10 +159,12 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             Err(exit) => return Ok(exit),
         };
         // The line can read a sensitive column of the last result, or make a new one.
-        let was_private = session.is_private(&line);
+        let was_private = session.is_private(&line, false);
         let outcome = runner.line(&mut session, &line);
-        let is_saved =
-            editor.add_history_entry(&line).map_err(broken)? && !line.starts_with(' ') && !was_private && !session.is_private(&line);
+        let is_saved = editor.add_history_entry(&line).map_err(broken)?
+            && !line.starts_with(' ')
+            && !was_private
+            && !session.is_private(&line, outcome.is_err());
         if let Some((history, _)) = history.as_ref().filter(|_| is_saved) {
             // The session can go on without its history.
             let _ = history.add(&line);
