@@ -1,7 +1,7 @@
 //! `runi lsp`: serves an editor, and runs its previews and tests as `runi show` and `runi test` do.
 
-use super::show::{self, ShowArgs};
-use crate::cli::{DataFormat, DiagnosticFormat, Global};
+use super::show::{self, RowFormat, ShowArgs};
+use crate::cli::{DiagnosticFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::{STACK_SIZE, comparison, workspace};
@@ -50,7 +50,9 @@ fn run(job: &Job, global: &Global) -> Outcome {
     let shell = Shell::recording(false);
     let result = match &job.task {
         Task::Preview { step } => {
-            show::exec(&ShowArgs { step: step.clone(), limit: PREVIEW_ROWS, start: None, format: DataFormat::Human }, &global, &shell)
+            let args =
+                ShowArgs { step: step.clone(), output: false, all: false, limit: PREVIEW_ROWS, start: None, format: RowFormat::Human };
+            show::exec(&args, &global, &shell)
         }
         Task::Test { path, lines } => test(path, lines, &global, &shell),
     };
