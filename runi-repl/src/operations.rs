@@ -111,6 +111,7 @@ impl Chain {
                 take(select, count.ok_or_else(wrong)? as usize)
             }
             ("filter", _) => self.filter(select, rest, false),
+            ("aggregate", _) if !rest.iter().any(|token| token.is("(")) => Err(wrong()),
             ("aggregate", _) => self.aggregate(select, keys, Some(rest)),
             ("sort", _) => self.sort(select, rest),
             ("join", _) => self.join(select, rest, names)?.ok_or_else(wrong),

@@ -71,6 +71,7 @@ fn a_wrong_line_is_marked_and_ends_a_script() {
     repl(&space, &["trades.csv"], &["sort id | select symbol | distinct | sort symbol | derive symbol = 1 | take 1"])
         .exits(1)
         .stderr_has(&["lost their order"]);
+    repl(&space, &["trades.csv"], &["aggregate quantity"]).exits(1).stderr_has(&["aggregate total = sum(price)"]);
     repl(&space, &[], &["trades"]).exits(2).stderr_has(&["runi repl trades.csv"]);
 }
 
