@@ -141,6 +141,57 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
 }
 
 #[test]
+fn what_the_import_decides_is_listed() {
+    let space = project(&[
+        ("profiles.yml", "p:\n  target: \"{{ env_var('T', 'prod') }}\"\n  outputs: {dev: {type: duckdb}, prod: {type: duckdb}}\n"),
+        ("macros/m.sql", "{% macro default__hash(x) %}1{% endmacro %}\n{% macro duckdb__pick() %}'ours'{% endmacro %}"),
+        ("dbt_packages/any/dbt_project.yml", "name: own\n"),
+        (
+            "dbt_packages/any/macros/m.sql",
+            "{% macro pick() %}{{ adapter.dispatch('pick', 'own')() }}{% endmacro %}{% macro default__pick() %}'theirs'{% endmacro %}",
+        ),
+        ("models/m.sql", "select {{ own.pick() }} as a,\n'{{ this }}' as b,\n'{{ target.name }}' as c"),
+        ("models/other.sql", "select * from {{ ref('own', 'm') }}"),
+        ("seeds/s.csv", "n,at\n2.0,2024-01-01T10:00:00+02:00\n"),
+    ]);
+    space.write("p/dbt_project.yml", "name: p\nprofile: p\nmodels:\n  pre-hook: {sql: x}\n");
+    assert_lines(
+        &import(&space, &[], 1),
+        &[
+            ("p/macros/m.sql:1: changed", "`default__hash`"),
+            ("p/models/m.sql:2: changed", "the name of a table"),
+            ("p/models/m.sql:3: changed", "always `prod`"),
+            ("p/models/other.sql:1: not imported", "a model of `own`"),
+            ("p/seeds/s.csv:1: changed", "`at` is a text"),
+            ("p/dbt_project.yml:4: changed", "`pre-hook`"),
+        ],
+    );
+    assert!(space.text("features/m.dsl").contains("'ours'"));
+    assert!(space.text("data/s.csv").contains("\n2,"));
+}
+
+#[test]
+fn secrets_stay_in_the_project() {
+    let sources = "sources:\n- name: r\n  tables:\n  - {name: t, columns: [{name: a, data_type: int}]}\n  \
+                   - {name: u, meta: {external_location: 'https://me:hunter2@host/u.csv'}}\n";
+    let space = project(&[
+        ("profiles.yml", "p:\n  outputs:\n    dev: {type: duckdb, path: 'a.duckdb?token=hunter2'}\n"),
+        ("models/sources.yml", sources),
+        ("models/m.sql", "select * from {{ source('r', 't') }}"),
+        ("models/key.sql", "select '{{ env_var('DBT_ENV_SECRET_KEY', 'hunter2') }}' as a"),
+        ("seeds/s.csv", "n\n1\n"),
+    ]);
+    space.write("p/dbt_project.yml", "name: p\nprofile: p\n");
+    #[cfg(unix)]
+    {
+        space.write("p/.env", "KEY=hunter2\n");
+        std::os::unix::fs::symlink(space.path("p/.env"), space.path("p/seeds/env.csv")).unwrap();
+    }
+    assert!(!(import(&space, &[], 1) + &space.text("features/m.dsl")).contains("hunter2"));
+    assert!(!space.exists("features/key.dsl") && !space.exists("data/env.csv"));
+}
+
+#[test]
 fn sources_get_their_columns_from_the_catalog() {
     let catalog = json!({"sources": {"source.p.shop.orders": {"columns": {"ID": {"name": "ID", "type": "integer", "index": 1}}}}});
     let space = project(&[

@@ -159,6 +159,10 @@ impl<'p> Builder<'p> {
         for name in effects.variables.iter().filter(|name| *name != "surrogate_key_treat_nulls_as_empty_strings") {
             self.findings.add(Effect::Changed, &place(name), &format!("`var('{name}')`"), "its value at the import is now a constant");
         }
+        if effects.asks_for_target {
+            let reason = format!("it is now always `{}`, and has only a `name` and a `type`", self.project.library.target);
+            self.findings.add(Effect::Changed, &place("target"), "`target`", &reason);
+        }
         for name in &effects.defaults {
             self.findings.add(Effect::Changed, &place(name), &format!("`env_var('{name}')`"), "its default is now a constant");
         }

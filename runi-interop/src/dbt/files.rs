@@ -38,6 +38,10 @@ impl Files {
     pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, Refusal> {
         let refuse = |reason: String| Refusal::new(&Place::new(path, 1), reason);
         let real = self.resolve(path).map_err(refuse)?;
+        // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
+        if real.extension() != Path::new(path).extension() {
+            return Err(refuse(format!("`{path}` is a link to another kind of file")));
+        }
         // Reading a pipe would never end.
         if !real.metadata().is_ok_and(|file| file.is_file() && file.len() <= bytes as u64) {
             return Err(refuse(format!("`{path}` is not a file of at most {} MiB", bytes >> 20)));

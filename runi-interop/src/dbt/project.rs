@@ -16,6 +16,10 @@ use std::path::Path;
 /// The contract for queries that read no table. No resource gets its name.
 pub(super) const ONE_ROW: &str = "one_row";
 
+/// The settings whose value can be a map.
+const MAPS: &[&str] =
+    &["column_types", "meta", "grants", "persist_docs", "contract", "partition_by", "pre-hook", "post-hook", "pre_hook", "post_hook"];
+
 #[derive(Debug, Clone)]
 pub(super) struct Setting {
     pub(super) value: Value,
@@ -113,7 +117,7 @@ impl Project {
             unit_tests: Vec::new(),
             fixtures: BTreeMap::new(),
             groups: BTreeMap::new(),
-            database: output.and_then(|output| text(&output, "path")).filter(|path| !path.contains(['{', ':'])),
+            database: output.and_then(|output| text(&output, "path")).filter(|path| !path.contains(['{', ':', '?'])),
             settings,
             taken: BTreeSet::from([ONE_ROW.replace('_', "")]),
         };
@@ -122,6 +126,17 @@ impl Project {
         project.read_files(findings);
         for key in ["on-run-start", "on-run-end", "dispatch"].into_iter().filter(|key| project.settings.get(key).is_some()) {
             findings.ignore(&place_of(&project.settings, key), key);
+        }
+        for (name, place) in project.library.unused_overrides() {
+            findings.add(
+                Effect::Changed,
+                &place,
+                &format!("macro `{name}`"),
+                "the import calls the original of dbt or its package instead",
+            );
+        }
+        if project.files.exists(".dbtignore") {
+            findings.add(Effect::Changed, &Place::new(".dbtignore", 1), "`.dbtignore`", "the files that it names are imported, too");
         }
         Ok(project)
     }
@@ -242,8 +257,8 @@ impl Project {
             let mut level = self.settings.get(&section);
             let mut path = [self.name.as_str()].into_iter().chain(folders.iter().map(String::as_str)).chain(name.split('.'));
             while let Some(node) = level {
-                // Without a `+`, a map is a directory.
-                let is_setting = |key: &str, node: &Node| key.starts_with('+') || node.entries().is_none() || key == "column_types";
+                // Without a `+`, most maps are directories.
+                let is_setting = |key: &str, node: &Node| key.starts_with('+') || node.entries().is_none() || MAPS.contains(&key);
                 for (key, node) in entries(node).filter(|(key, node)| is_setting(key, node) && !node.is_null()) {
                     set(&mut config, key.trim_start_matches('+'), node.to_value(), Place::new(PROJECT_FILE, node.line));
                 }
@@ -290,7 +305,9 @@ fn profile(files: &Files, settings: &Node) -> Option<(String, Node)> {
     let profiles = files.yaml("profiles.yml").ok()?;
     let profile = profiles.get(&text(settings, "profile")?)?;
     let (target, outputs) = (text(profile, "target"), profile.get("outputs")?);
-    let (name, output) = entries(outputs).find(|(name, _)| Some(*name) == target.as_deref()).or_else(|| entries(outputs).next())?;
+    // The target is often the default of an `env_var`.
+    let is_target = |name: &str| target.as_deref().is_some_and(|target| target.split(['\'', '"']).any(|part| part == name));
+    let (name, output) = entries(outputs).find(|(name, _)| is_target(name)).or_else(|| entries(outputs).next())?;
     Some((name.to_owned(), output.clone()))
 }
 

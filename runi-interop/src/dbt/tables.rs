@@ -26,12 +26,17 @@ pub(super) fn read_csv(text: &str, delimiter: u8, place: &Place) -> Result<Vec<c
     })
 }
 
+/// For dbt, `2.0` is a whole number.
+fn without_zeros(cell: &str) -> &str {
+    cell.split_once('.').filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0')).map_or(cell, |(whole, _)| whole)
+}
+
 /// The first type that fits all cells, in the order in which dbt tries them.
 fn infer<'c>(cells: impl Iterator<Item = &'c str> + Clone) -> DataType {
     let all = |fits: fn(&str) -> bool| cells.clone().all(|cell| fits(cell.trim()));
     let are_times = all(|cell| NaiveDateTime::parse_from_str(cell, "%Y-%m-%d %H:%M:%S").is_ok())
         || all(|cell| NaiveDateTime::parse_from_str(cell.trim_end_matches('Z'), "%Y-%m-%dT%H:%M:%S%.f").is_ok());
-    if all(|cell| cell.parse::<i64>().is_ok()) {
+    if all(|cell| without_zeros(cell).parse::<i64>().is_ok()) {
         DataType::Int64
     } else if all(|cell| cell.parse::<f64>().is_ok_and(f64::is_finite)) {
         DataType::Float64
@@ -79,7 +84,14 @@ impl Builder<'_> {
                     let ty = self.text(position, place, &plain(ty))?;
                     self.known_type(name, &ty, place)?
                 }
-                None => infer(rows.iter().filter_map(|row| row.get(at)).filter(|cell| !is_null(cell))),
+                None => {
+                    let mut cells = rows.iter().filter_map(|row| row.get(at)).filter(|cell| !is_null(cell));
+                    let ty = infer(cells.clone());
+                    if ty == DataType::String && cells.all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok()) {
+                        self.changed(resource, &place, &format!("`{name}` is a text, and can be a time in dbt; set its `column_types`"));
+                    }
+                    ty
+                }
             };
             schema.columns.push(Column { name: name.to_lowercase(), ty, nullable: true });
         }
@@ -94,6 +106,7 @@ impl Builder<'_> {
                 DataType::String if keeps_texts || !is_null(cell) => cell,
                 _ if is_null(cell) => "",
                 DataType::Timestamp { zone: None, .. } => cell.trim().trim_end_matches('Z'),
+                DataType::Int64 => without_zeros(cell.trim()),
                 _ => cell.trim(),
             }));
         }
@@ -105,8 +118,9 @@ impl Builder<'_> {
         let meta = config.get_mut("meta").and_then(|meta| meta.value.as_object_mut()?.remove("external_location"));
         let external = meta.or_else(|| config.remove("external_location").map(|setting| setting.value));
         if let Some(file) = external.as_ref().map(|file| plain(file).replace("{name}", &table).replace("{identifier}", &table)) {
-            if !file.ends_with(".csv") {
-                return Err(Refusal::new(&resource.place, "its `external_location` is not the path of a CSV file"));
+            // An address can contain a password, so it must not get into a message.
+            if !file.ends_with(".csv") || file.contains("://") {
+                return Err(Refusal::new(&resource.place, "its `external_location` is not the path of a CSV file in the project"));
             }
             self.changed(resource, &resource.place, "scenarios read a copy of its file in `data/`");
             return self.csv(position, resource, config, &file).map_err(|refusal| Refusal::new(&resource.place, refusal.reason));

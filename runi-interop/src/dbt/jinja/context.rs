@@ -3,7 +3,7 @@
 use super::library::ENTRY;
 use super::values::{self, Relation, error};
 use super::{Session, lock};
-use minijinja::value::{Object, ObjectRepr};
+use minijinja::value::{Enumerator, Object, ObjectRepr};
 use minijinja::{Error, State, Value};
 use runi_model::sql::quote_name;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// How deeply macros may call each other.
 const MAX_DEPTH: usize = 40;
 
-const FUNCTIONS: &[&str] = &[
+pub(super) const FUNCTIONS: &[&str] = &[
     "ref",
     "source",
     "config",
@@ -46,7 +46,7 @@ impl Object for Scope {
             _ if FUNCTIONS.contains(&name) => named(What::Function(name.to_owned())),
             "execute" => Some(Value::from(true)),
             "project_name" => Some(Value::from(&library.project)),
-            "target" => Some(Value::from_pairs([("name", library.target.as_str()), ("type", library.dialect.name())])),
+            "target" => Some(Value::from_object(Target(Arc::clone(&self.session)))),
             "this" => {
                 let this = lock(&self.session.run).this;
                 self.relation(this)
@@ -58,6 +58,25 @@ impl Object for Scope {
                 None => None,
             },
         }
+    }
+}
+
+/// Notes when a template depends on the target, because the rows of `dev` are often not those of production.
+#[derive(Debug)]
+struct Target(Arc<Session>);
+
+impl Object for Target {
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&["name", "type"])
+    }
+
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let (key, library) = (key.as_str()?, &self.0.library);
+        if key == "type" {
+            return Some(Value::from(library.dialect.name()));
+        }
+        lock(&self.0.run).effects.asks_for_target = true;
+        (key == "name").then(|| Value::from(library.target.as_str()))
     }
 }
 
@@ -119,6 +138,9 @@ impl Scope {
         let (library, run) = (&self.session.library, || lock(&self.session.run));
         let read = |name: String| self.read(self.session.by_name.get(&name).copied(), &name);
         match (name, args) {
+            ("ref", [package, model]) if package.as_str() != Some(library.project.as_str()) => {
+                Err(error(format!("`{model}` is a model of `{package}`; copy it into the project")))
+            }
             ("ref", [.., model]) => read(match keyword("v").or_else(|| keyword("version")) {
                 Some(version) => format!("{model}_v{version}"),
                 None => model.to_string(),
@@ -141,6 +163,9 @@ impl Scope {
                     Some(value) => Ok(values::from_json(value)),
                     None => second("default").ok_or_else(|| error(format!("the variable `{name}` has no value; add `--var {name}=VALUE`"))),
                 }
+            }
+            ("env_var", [name, ..]) if name.to_string().starts_with("DBT_ENV_SECRET") => {
+                Err(error(format!("`{name}` is a secret, so its default is not written into a file")))
             }
             // The environment is never read: its values would end up in files that are committed.
             ("env_var", [name, ..]) => {
@@ -178,7 +203,9 @@ impl Scope {
         let library = &self.session.library;
         let package = namespace.as_ref().and_then(Value::as_str).unwrap_or(&self.package);
         let names = [format!("{}__{name}", library.dialect.name()), format!("default__{name}")];
-        let mut candidates = [package, &library.project].into_iter().flat_map(|package| names.iter().map(move |name| (package, name)));
+        // A macro that names its package lets the project replace it.
+        let order = if namespace.is_some() { [library.project.as_str(), package] } else { [package, library.project.as_str()] };
+        let mut candidates = order.into_iter().flat_map(|package| names.iter().map(move |name| (package, name)));
         let found = candidates.find(|(package, name)| library.find(package, name).is_some());
         let (package, name) = found.ok_or_else(|| error(format!("`{package}` does not define `default__{name}`")))?;
         Ok(self.named(What::Macro(package.to_owned(), name.clone())))

@@ -1,6 +1,8 @@
 //! The macros, documentation blocks and variables of a project and its packages.
 
+use super::context::FUNCTIONS;
 use crate::dbt::Dialect;
+use crate::dbt::report::Place;
 use regex::{Captures, Regex};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,7 +27,7 @@ pub(super) struct Macro {
 pub(in crate::dbt) struct Library {
     pub(super) project: String,
     pub(super) dialect: Dialect,
-    pub(super) target: String,
+    pub(in crate::dbt) target: String,
     pub(super) docs: BTreeMap<String, String>,
     pub(in crate::dbt) variables: BTreeMap<String, serde_json::Value>,
     /// By package and name. Each macro is a template of its own, so a mistake in one affects only its callers.
@@ -58,6 +60,20 @@ impl Library {
             let macros = self.packages.entry(package.to_owned()).or_default();
             macros.entry(name).or_insert(Macro { file: file.to_owned(), line: block.line, template });
         }
+    }
+
+    /// The macros of the project that dbt would call instead of something that is built in here.
+    pub(in crate::dbt) fn unused_overrides(&self) -> Vec<(&str, Place)> {
+        let is_built_in = |name: &str| BUILT_IN.iter().any(|(package, _)| self.find(package, name).is_some_and(|own| own.file.is_empty()));
+        let is_unused = |name: &str| match name.split_once("__") {
+            // A project that has its own macro of this name dispatches to it.
+            Some((adapter, name)) => {
+                (adapter == "default" || adapter == self.dialect.name()) && is_built_in(name) && self.find(&self.project, name).is_none()
+            }
+            None => FUNCTIONS.contains(&name),
+        };
+        let macros = self.packages.get(&self.project).into_iter().flatten().filter(|(name, _)| is_unused(name.as_str()));
+        macros.map(|(name, found)| (name.as_str(), Place::new(&found.file, 1).below(found.line))).collect()
     }
 
     pub(super) fn has_package(&self, package: &str) -> bool {

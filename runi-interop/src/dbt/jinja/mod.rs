@@ -31,6 +31,7 @@ pub(super) struct Effects {
     /// The environment variables whose defaults it has used.
     pub(super) defaults: BTreeSet<String>,
     pub(super) asks_if_incremental: bool,
+    pub(super) asks_for_target: bool,
 }
 
 /// The state of one rendering.

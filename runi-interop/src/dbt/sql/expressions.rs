@@ -166,6 +166,10 @@ impl Rewriter<'_, '_> {
                 return Ok(alias.map(|(_, expr)| operand(expr)));
             }
             Expr::Value(_) => return Ok(text_of(expr).filter(|text| text.contains(|c: char| c == '\'' || c.is_control())).map(literal)),
+            Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right } => {
+                self.as_text(left)?;
+                self.as_text(right)?;
+            }
             Expr::BinaryOp { left, op, right } => return Ok(self.operator(left, op, right)),
             Expr::Cast { kind, expr, data_type, format: None, .. } => {
                 return self.cast(matches!(kind, CastKind::TryCast | CastKind::SafeCast), expr, &data_type.to_string()).map(Some);
@@ -196,6 +200,19 @@ impl Rewriter<'_, '_> {
         Ok(None)
     }
 
+    /// Writes out the cast of a value that is joined to a text, if Runi would print it in another way.
+    pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), Remark> {
+        if text_of(expr).is_none() && !matches!(expr, Expr::BinaryOp { op: BinaryOperator::StringConcat, .. }) {
+            match self.type_of(expr) {
+                DataType::Timestamp { .. } => *expr = raw(self.cast(false, expr, "string")?),
+                // Only for the remark. The number stays, because the parser reads `a || b * c` as `(a || b) * c`.
+                DataType::Float32 | DataType::Float64 => drop(self.cast(false, expr, "string")?),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     fn operator(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
         use BinaryOperator as Op;
         // The parser reads `a || b / c` as `(a || b) / c`, and the warehouses do not.
@@ -204,7 +221,11 @@ impl Rewriter<'_, '_> {
         }
         match op {
             Op::Divide => return self.divide(left, &operand(right), right),
-            Op::DuckIntegerDivide => return Some(format!("({left} / {right})")),
+            Op::DuckIntegerDivide => {
+                // Only whole numbers lose their remainder.
+                let has_decimal = [left, right].into_iter().any(|side| matches!(self.type_of(side), DataType::Decimal { .. }));
+                return Some(if has_decimal { format!("(cast({left} as float64) / {right})") } else { format!("({left} / {right})") });
+            }
             // The warehouse turns the date into a timestamp, and Runi would drop the hours.
             Op::Plus | Op::Minus if self.dialect != Dialect::Snowflake && right.to_string().to_lowercase().contains("interval") => {
                 let is_date = self.type_of(left) == DataType::Date && self.type_of(right) == DataType::Interval;
@@ -262,6 +283,9 @@ impl Rewriter<'_, '_> {
                     value = round_to_even(expr);
                 } else if from.is_numeric() && !from.is_integer() {
                     value = format!("round({value})");
+                } else if may_fail && from == DataType::String && matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake) {
+                    // They also read a text with a fraction.
+                    value = format!("round(try_cast({value} as decimal(38, 9)))");
                 } else if from == DataType::Unknown {
                     self.remark(&name, "a cast to a whole number cuts the fraction off; the warehouse rounds");
                 }

@@ -59,6 +59,9 @@ impl Rewriter<'_, '_> {
             for arg in &mut list.args {
                 if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg {
                     name = self.aggregate(name, expr);
+                    if matches!(name, "concat" | "concat_ws" | "string_agg") {
+                        self.as_text(expr)?;
+                    }
                     args.push(expr.clone());
                 }
             }

@@ -14,6 +14,7 @@ pub(super) use layout::literal;
 pub(super) use types::data_type;
 
 use super::Dialect;
+use super::jinja::RELATIONS;
 use runi_engine::sql::DataFusionEngine;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
@@ -71,6 +72,10 @@ pub(super) fn translate(sql: &str, dialect: Dialect, relations: &BTreeMap<String
     let mut translator = queries::Translator::new(dialect, relations, query)?;
     translator.query(query)?;
     let sql = layout::arrange(&tokens, &query.to_string())?;
+    if sql.lines().any(|line| !line.trim_start().starts_with("--") && line.contains(&format!("{RELATIONS}."))) {
+        let reason = format!("a text contains the name of a table, which is now `{RELATIONS}.NAME`");
+        translator.remarks.push(Remark::new("'{{", reason));
+    }
     let schema = columns(&sql, &translator.views()).map_err(|error| {
         let near = match &error.kind {
             SqlErrorKind::UnknownColumn { name, .. } | SqlErrorKind::UnknownFunction { name, .. } => name.rsplit('.').next(),

@@ -83,6 +83,7 @@ impl<'t> Translator<'t> {
                 self.place_nulls(keys);
             }
         }
+        self.rewrite(&mut query.limit_clause, &Scope::default())?;
         self.visible.truncate(outer);
         Ok(())
     }
