@@ -152,6 +152,7 @@ fn what_the_import_decides_is_listed() {
         ),
         ("models/m.sql", "select {{ own.pick() }} as a,\n'{{ this }}' as b,\n'{{ target.name }}' as c"),
         ("models/other.sql", "select * from {{ ref('own', 'm') }}"),
+        ("models/times.sql", "select cast('2024-01-01 10:00:00+02' as timestamp) as a"),
         ("seeds/s.csv", "n,at\n2.0,2024-01-01T10:00:00+02:00\n"),
     ]);
     space.write("p/dbt_project.yml", "name: p\nprofile: p\nmodels:\n  pre-hook: {sql: x}\n");
@@ -162,6 +163,7 @@ fn what_the_import_decides_is_listed() {
             ("p/models/m.sql:2: changed", "the name of a table"),
             ("p/models/m.sql:3: changed", "always `prod`"),
             ("p/models/other.sql:1: not imported", "a model of `own`"),
+            ("p/models/times.sql:1: changed", "ignores the offset"),
             ("p/seeds/s.csv:1: changed", "`at` is a text"),
             ("p/dbt_project.yml:4: changed", "`pre-hook`"),
         ],

@@ -228,8 +228,14 @@ impl Rewriter<'_, '_> {
             }
             // The warehouse turns the date into a timestamp, and Runi would drop the hours.
             Op::Plus | Op::Minus if self.dialect != Dialect::Snowflake && right.to_string().to_lowercase().contains("interval") => {
+                if matches!(left, Expr::BinaryOp { op: Op::StringConcat, .. }) {
+                    self.unverified("||");
+                }
                 let is_date = self.type_of(left) == DataType::Date && self.type_of(right) == DataType::Interval;
                 return is_date.then(|| format!("(cast({left} as timestamp) {op} {right})"));
+            }
+            Op::Plus if self.dialect != Dialect::Snowflake && left.to_string().to_lowercase().starts_with("interval") => {
+                return (self.type_of(right) == DataType::Date).then(|| format!("(cast({right} as timestamp) + {left})"));
             }
             Op::Plus | Op::Minus | Op::Multiply | Op::Modulo | Op::StringConcat | Op::And | Op::Or => {}
             Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
@@ -305,6 +311,12 @@ impl Rewriter<'_, '_> {
             },
             DataType::Decimal { .. } if self.dialect == Dialect::Postgres && !name.contains('(') => {
                 self.remark(&name, "`numeric` without digits becomes `decimal(38, 9)`");
+            }
+            DataType::Timestamp { zone: None, .. } if self.dialect != Dialect::BigQuery => {
+                let has_offset = |text: &str| text.split_once(':').is_some_and(|(_, time)| time.contains(['+', '-']));
+                if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset) {
+                    self.remark(&name, "the cast converts a text with an offset such as `+02:00` to UTC; the warehouse ignores the offset");
+                }
             }
             DataType::Timestamp { zone: Some(_), .. } => {
                 return Ok(format!("arrow_{cast}({value}, 'Timestamp(Microsecond, Some(\"UTC\"))')"));
