@@ -207,6 +207,9 @@ fn every_example_runs() {
         if example.starts_with("runi sign --since") {
             space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
         }
+        if example.starts_with("runi show") && example.contains("--output") {
+            space.runi(&["run"]);
+        }
         if example.starts_with("runi table") {
             space.runi(&["run", "write-a-table"]).exits(0);
         }
