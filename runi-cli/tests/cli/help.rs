@@ -208,7 +208,8 @@ fn every_example_runs() {
             space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
         }
         if example.starts_with("runi show") && example.contains("--output") {
-            space.runi(&["run"]);
+            git(space.root(), &["checkout", "-q", "v1.2.0", "--", "contracts"]);
+            runi(&["run"]);
         }
         if example.starts_with("runi table") {
             space.runi(&["run", "write-a-table"]).exits(0);
