@@ -255,6 +255,12 @@ pub(crate) fn use_plan(artifact: &Artifact, workspace: &Workspace, pipelines: &m
         if let Some(built) = plan.iter().find(|built| built.slug == pipeline.slug) {
             pipeline.clone_from(built);
         }
+        // A plan has only the digests of its plugins. If the artifact has other files, the plugin cannot start.
+        for plugin in pipeline.plugins_mut() {
+            if let Some(installed) = workspace.environment().plugins.iter().find(|installed| installed.plugin == *plugin) {
+                *plugin = Arc::clone(&installed.plugin);
+            }
+        }
     }
     Ok(())
 }

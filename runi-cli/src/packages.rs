@@ -66,6 +66,7 @@ pub(crate) fn get(
         version: files.manifest.version.map(|version| version.to_string()),
         license: files.manifest.license.clone(),
         content: files.content(),
+        plugin_files: files.plugin_files.clone(),
         signed,
     };
     Ok(Fetched { package: files, locked })
@@ -100,10 +101,27 @@ impl Fetched {
         self.package.files.len()
     }
 
+    /// What to write in `Runi.toml` for each plugin that it brings and the workspace does not use yet.
+    pub(crate) fn unused_plugins<'a>(&'a self, manifest: &'a Manifest) -> impl Iterator<Item = String> {
+        let brought = self.package.manifest.plugins.iter().filter(|(_, own)| !own.path.starts_with(&format!("{PACKAGES}/")));
+        let paths = brought.map(|(name, own)| (name, format!("{PACKAGES}/{}/{}", self.locked.name, own.path)));
+        paths
+            .filter(|(_, path)| manifest.plugins.values().all(|used| used.path != *path))
+            .map(|(name, path)| format!("`path = \"{path}\"` under `[plugins.{name}]`"))
+    }
+
+    /// The files in the directory of the package that belong to it, before or after it is installed.
+    fn replaced(&self, root: &Path, locked: Option<&LockedPackage>) -> Result<BTreeMap<String, Vec<u8>>, CommandError> {
+        let (mut files, tree) = (sources(root, &self.locked.name)?, WorkingCopy::new(directory(root, &self.locked.name)?));
+        let of_plugins = locked.into_iter().chain([&self.locked]).flat_map(|package| &package.plugin_files);
+        files.extend(of_plugins.filter_map(|path| Some((path.clone(), tree.read(path).ok()?))));
+        Ok(files)
+    }
+
     /// Refuses to replace files that somebody has written or changed.
     pub(crate) fn check_directory(&self, root: &Path, locked: Option<&LockedPackage>) -> Result<(), CommandError> {
         let package = &self.locked.name;
-        let found = sources(root, package)?;
+        let found = self.replaced(root, locked)?;
         let content = lock::content_of(&found);
         let is_known = content == self.locked.content || locked.is_some_and(|locked| locked.content == content);
         match locked {
@@ -120,14 +138,18 @@ impl Fetched {
         let marker = marker(root, &self.locked.name)?;
         files::write(&marker, "")?;
         let directory = directory(root, &self.locked.name)?;
-        for path in sources(root, &self.locked.name)?.into_keys().filter(|path| !self.package.files.contains_key(path)) {
+        let mut lock = read_lock(root)?;
+        for path in self
+            .replaced(root, lock.packages.iter().find(|old| old.name == self.locked.name))?
+            .into_keys()
+            .filter(|path| !self.package.files.contains_key(path))
+        {
             std::fs::remove_file(directory.join(&path)).map_err(CommandError::io("remove", directory.join(&path)))?;
         }
         for (path, bytes) in &self.package.files {
             let path = runi_state::path_without_links(&directory, path).map_err(CommandError::io("use", directory.join(path)))?;
             runi_state::write_file(&path, bytes).map_err(CommandError::io("write", &path))?;
         }
-        let mut lock = read_lock(root)?;
         lock.set(self.locked.clone());
         files::write(&root.join(lock::FILE), &lock.to_text())?;
         std::fs::remove_file(&marker).map_err(CommandError::io("remove", &marker))

@@ -6,13 +6,13 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_engine::connector::{Connectors, Databases, Login, OwnPlace, Postgres, StoreSettings, configure_stores};
+use runi_engine::connector::{Connectors, Databases, Login, OwnPlace, Plugins, Postgres, StoreSettings, configure_stores};
 use runi_engine::run::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace};
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
-use runi_model::ir::{Format, Location, POSTGRES, Pipeline, System};
+use runi_model::ir::{Format, Location, PLUGIN, POSTGRES, Pipeline, System};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -129,7 +129,9 @@ pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
     let environment = workspace.environment().clone();
     let of_stores = secrets(workspace, environment.store_secrets());
     configure_stores(StoreSettings { values: environment.stores.clone(), secrets: of_stores, root: root.to_path_buf() });
+    let (used, for_plugins) = (environment.plugins.iter().map(|installed| Arc::clone(&installed.plugin)).collect(), environment.clone());
     let connectors = Connectors::default()
+        .with(PLUGIN, Arc::new(Plugins::new(used, root.to_path_buf(), move |reference| secret(&for_plugins, reference))))
         .with(POSTGRES, Arc::new(databases(workspace, root)))
         .with(runi_model::ir::KAFKA, Arc::new(crate::topics::brokers(workspace, root)))
         .with_secrets(root, move |reference| secret(&environment, reference));

@@ -36,6 +36,8 @@ pub(crate) struct Declared {
     pub deployment: Deployment,
     pub herds: BTreeMap<String, Herd>,
     pub catalog: Catalog,
+    /// Why no agent could run one of its scenarios.
+    pub obstacle: Option<String>,
 }
 
 /// A scenario of a deployment.
@@ -158,7 +160,12 @@ impl Declared {
             scenarios: scenarios.collect(),
         };
         let catalog = Catalog::new(artifact.name(), environment, deployment.outputs.as_deref(), pipelines);
-        Ok(Some(Self { deployment, herds, catalog }))
+        let obstacle = pipelines.iter().find_map(|pipeline| {
+            let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::Program::Command(_)))?;
+            let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
+            Some(format!("`{}` uses the plugin `{}`, which {why}", pipeline.slug, plugin.name))
+        });
+        Ok(Some(Self { deployment, herds, catalog, obstacle }))
     }
 }
 
@@ -322,10 +329,12 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
         _ => None,
     });
     let passwords = passwords.flat_map(|connection| connection.secrets());
+    let of_plugins =
+        pipeline.locations().filter_map(|location| location.plugin_connector()).flat_map(|connector| connector.secrets.values());
     let has_bucket = pipeline.locations().map(|location| &location.path).chain(&environment.outputs).any(|path| is_bucket(path));
     let store_secrets = environment.store_secrets().filter(|_| has_bucket);
     // A password that nobody has set opens nothing.
-    keys.chain(passwords.chain(store_secrets).map(|reference| (reference.clone(), false))).collect()
+    keys.chain(passwords.chain(store_secrets).chain(of_plugins).map(|reference| (reference.clone(), false))).collect()
 }
 
 #[cfg(test)]

@@ -74,6 +74,16 @@ pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option
     Some(manifest.to_string())
 }
 
+/// Adds an empty table `[plugins.NAME]` to `Runi.toml`. `None` if the text is not valid.
+#[must_use]
+pub fn with_plugin(text: &str, name: &str) -> Option<String> {
+    let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
+    let mut plugins = toml_edit::Table::new();
+    plugins.set_implicit(true);
+    manifest.entry("plugins").or_insert(toml_edit::Item::Table(plugins)).as_table_like_mut()?.insert(name, toml_edit::table());
+    Some(manifest.to_string())
+}
+
 /// Replaces one contract of a file with its version in `source`, or appends it if the file lacks it. `None` if `source` does not contain
 /// the contract.
 #[must_use]

@@ -8,7 +8,7 @@ use super::batches::{self, Version};
 use super::change::{Change, Item, ItemKind};
 use super::context::{new_inputs, runs_differently};
 use super::contract::MakeEngine;
-use super::feature::{Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker};
+use super::feature::{Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker, with_new_plugins};
 use super::plans::{CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan};
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, find_part};
@@ -16,10 +16,10 @@ use super::selection::Seeds;
 use super::text::{base_name, is_part_of, listed};
 use runi_lang::workspace::files::Role;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
-use runi_lang::workspace::{Environment, FileTree};
+use runi_lang::workspace::{Environment, FileTree, plugin};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::Verdict::Breaking;
-use runi_model::compatibility::rules::{M001, M005, M006, R003, R004, R008, V024, V025, W010};
+use runi_model::compatibility::rules::{M001, M005, M006, P004, R003, R004, R008, V024, V025, W010};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::ir::{AlertEvent, Location, NodeKind, Pipeline, Route, SinkNode};
 use runi_model::sql::SqlEngine;
@@ -57,7 +57,8 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
     let has_changed_herd = pair.changed.iter().any(|path| Role::of(path) == Some(Role::Herd));
     let has_other_levels = old_manifest.lints != new_manifest.lints || old_manifest.denies_inference != new_manifest.denies_inference;
     // Tables remember the name of the workspace.
-    let affects_all = has_changed_herd || has_other_levels || old_manifest.name != new_manifest.name;
+    let [old_plugins, new_plugins] = [&pair.base, &pair.head].map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
+    let affects_all = has_changed_herd || old_plugins != new_plugins || has_other_levels || old_manifest.name != new_manifest.name;
     let renamed = |new: &Environment| {
         let mut removed = old_manifest.environments.values().filter(|old| !new_manifest.environments.contains_key(&old.name));
         removed.find(|old| Environment { name: new.name.clone(), ..(*old).clone() } == *new)
@@ -180,7 +181,8 @@ impl Effects {
 fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: &dyn SqlEngine) -> Vec<(Change, Option<String>)> {
     let item = Item { kind: ItemKind::Scenario, name: new.scenario.clone() };
     let change = |rule, part: &str, message: String| Change::new(rule, &item, part, message);
-    let mut changes = Vec::new();
+    let (old, of_plugins) = with_new_plugins(old, new);
+    let (old, mut changes) = (&old, Vec::new());
     for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
         let NodeKind::Source(source) = &node.kind else { continue };
         let old_location = earlier.and_then(|id| old.nodes.get(id.index())).and_then(|old| match &old.kind {
@@ -218,6 +220,7 @@ fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: 
         changes.iter().any(|change| is_part_of(&change.part, &difference.part) || explains(change))
     };
     let others: Vec<Difference> = differences(old, new, engine).into_iter().filter(|difference| !is_known(difference)).collect();
+    changes.extend(of_plugins.into_iter().map(|message| change(&P004, "plugins", message)));
     changes.into_iter().map(|change| (change, None)).chain(others.into_iter().map(|other| runs_differently(new, other))).collect()
 }
 

@@ -13,7 +13,6 @@ use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::{FileKind, MAX_BYTES, decode};
 use runi_lang::workspace::Environment;
 use runi_lang::workspace::files::{Entry, FileTree, Role, Scope, Stat};
-use runi_lang::workspace::manifest;
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +41,8 @@ impl FileTree for SelectedFiles {
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        // Plans must depend only on the selected files.
-        if path != manifest::FILE && !self.files.contains_key(path) {
+        // Plans must depend only on the selected files, the manifest and its plugins.
+        if (Role::of(path).is_some() || path == runi_model::name::LOCK) && !self.files.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
         self.inner.read(path)

@@ -3,6 +3,7 @@
 use crate::mask::Unreadable;
 use crate::sink::Unfinished;
 use runi_model::ir::{POSTGRES, System, scheme};
+use runi_plugin::PluginError;
 use runi_state::StateError;
 use std::fmt;
 use std::path::PathBuf;
@@ -53,6 +54,9 @@ pub enum EngineError {
         "`{path}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster"
     )]
     NoDuckDb { path: String },
+    /// `reading` has the name of a source, and its file or address.
+    #[error("{}{error}", reading.as_ref().map(|(source, file)| format!("source `{source}`: cannot read `{file}`: ")).unwrap_or_default())]
+    Plugin { reading: Option<(String, String)>, error: Box<PluginError> },
     /// A server does not send the changes of a table.
     #[error("{message}")]
     Follow { code: &'static str, message: String },
@@ -221,6 +225,7 @@ impl EngineError {
             Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
             Self::Kafka { code, .. } => code,
             Self::NoDuckDb { .. } => "E2001",
+            Self::Plugin { error, .. } => error.code(),
             Self::Io { .. } => "E0801",
             Self::Follow { code, .. } => code,
             Self::NoInput { .. } => "E0802",
@@ -275,6 +280,7 @@ impl EngineError {
             | Self::Unfinished(_) => Blame::Environment,
             // Waiting does not bring a slot back.
             Self::Follow { code, .. } if *code != runi_model::diagnostics::changes::SLOT_LOST.id => Blame::Environment,
+            Self::Plugin { error, .. } if error.is_environmental() => Blame::Environment,
             Self::Refused { .. } => Blame::Rival,
             Self::Interrupted => Blame::Interrupted,
             // Libraries put an error of the system into their own, as in "too many open files (os error 24)".
@@ -314,5 +320,11 @@ impl EngineError {
 impl From<StateError> for EngineError {
     fn from(StateError { path, source }: StateError) -> Self {
         Self::Io { action: "use", path, source }
+    }
+}
+
+impl From<PluginError> for EngineError {
+    fn from(error: PluginError) -> Self {
+        Self::Plugin { reading: None, error: Box::new(error) }
     }
 }

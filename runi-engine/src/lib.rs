@@ -9,6 +9,7 @@
 //! run         drives all stages, executes `select`s and counts every row
 //! quarantine  stores rejected rows with their reasons
 //! mask, sink  masks rows, encodes them and publishes files atomically
+//! plugin      exchanges rows with the functions, steps, formats and connectors of plugins
 //! decrypt     reads an output with encrypted fields again
 //! erase       removes the rows of a person from all outputs
 //! replay      lets quarantined records go through their scenario again
@@ -37,6 +38,7 @@ mod hive;
 pub mod intervals;
 pub mod json;
 pub mod mask;
+mod plugin;
 mod probe;
 pub mod quarantine;
 pub mod record;

@@ -2,6 +2,7 @@
 
 use crate::tokens::is_word;
 use runi_engine::run::RunOptions;
+use runi_lang::workspace::plugin::Installed;
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::ir::{ContractBinding, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode};
 use runi_model::schema::Column;
@@ -21,6 +22,8 @@ pub struct Catalog {
     pub(crate) scenarios: BTreeMap<String, Vec<String>>,
     /// Whether columns are hidden although their own contract has no label.
     pub(crate) has_borrowed_labels: bool,
+    /// Lines can call their functions and steps.
+    pub(crate) plugins: Vec<Installed>,
     pub(crate) options: RunOptions,
 }
 
@@ -66,8 +69,8 @@ pub(crate) fn source_contract(node: &Node) -> Option<&ContractBinding> {
 impl Catalog {
     /// The tables of a workspace.
     #[must_use]
-    pub fn of_workspace(pipelines: Vec<Pipeline>, options: RunOptions) -> Self {
-        let mut catalog = Self::new(pipelines, options);
+    pub fn of_workspace(pipelines: Vec<Pipeline>, plugins: Vec<Installed>, options: RunOptions) -> Self {
+        let mut catalog = Self { plugins, ..Self::new(pipelines, options) };
         let (mut readers, mut outputs) = (Vec::new(), Vec::new());
         for pipeline in &catalog.pipelines {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
@@ -107,7 +110,14 @@ impl Catalog {
                 found.push((node.name.clone(), pipeline.slug.clone(), Entry { pipeline: at, node: last.clone(), kind, sink: None }));
             }
         }
-        let mut catalog = Self { pipelines, tables: BTreeMap::new(), scenarios: BTreeMap::new(), has_borrowed_labels: false, options };
+        let mut catalog = Self {
+            pipelines,
+            tables: BTreeMap::new(),
+            scenarios: BTreeMap::new(),
+            has_borrowed_labels: false,
+            plugins: Vec::new(),
+            options,
+        };
         for (slug, name) in catalog.add(found) {
             catalog.scenarios.entry(slug).or_default().push(name);
         }

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::select::{Order, Select};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::syntax::write;
+use runi_lang::workspace::plugin::Installed;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, QueryNode};
@@ -142,7 +143,13 @@ impl Chain {
         }
         feature.extend(steps.iter().map(|step| step.text()));
         let contracts = write::file(&contracts).map_err(|error| Error::new(error.to_string()))?;
-        let files = [("Runi.toml", "[workspace]\nname = \"session\"\n"), ("contracts/tables.contract", &contracts), (FEATURE, &feature)];
+        let manifest =
+            format!("[workspace]\nname = \"session\"\n{}", self.catalog.plugins.iter().map(Installed::settings).collect::<String>());
+        let texts = [("Runi.toml", &manifest), ("contracts/tables.contract", &contracts), (FEATURE, &feature)];
+        let files = texts
+            .into_iter()
+            .map(|(path, text)| (path.to_owned(), text.as_bytes()))
+            .chain(self.catalog.plugins.iter().flat_map(Installed::files));
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
         if let Some(error) = workspace.found().find(|found| found.is_error()) {

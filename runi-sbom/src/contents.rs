@@ -131,6 +131,8 @@ impl Contents {
                 return Err(ContentsError::Problems { environment, errors: runnable.errors, sources: report.sources });
             }
             compiled.extend(workspace.hashes().map(|(path, hash)| (path.to_owned(), hash)));
+            let of_plugins = workspace.environment().plugins.iter().flat_map(|plugin| plugin.files());
+            compiled.extend(of_plugins.map(|(path, bytes)| (path, blake3::hash(bytes))));
             plans.insert(environment.clone(), runnable.pipelines);
             if environment == manifest::DEFAULT_ENVIRONMENT || checked.is_none() {
                 checked = Some(workspace);
@@ -286,6 +288,7 @@ fn listed_contract(entry: &ContractEntry) -> ListedContract {
 /// The paths of all files that the compiler and the tests read.
 fn inputs<'p>(workspace: &Workspace, pipelines: impl Iterator<Item = &'p Pipeline>, commit: Option<&Commit>) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = workspace.paths().map(str::to_owned).collect();
+    paths.extend(workspace.plugin_paths());
     paths.extend([manifest::FILE.to_owned(), "Runi.lock".to_owned()]);
     for pipeline in pipelines {
         paths.extend(pipeline.goldens.iter().flat_map(|golden| golden.files()).cloned());

@@ -9,7 +9,7 @@ use crate::synthetic::ingredients;
 use runi_lang::ast::{ParamType, StepDef};
 use runi_lang::check::Lookup;
 use runi_lang::workspace::files::Stat;
-use runi_lang::workspace::{FileTree, Workspace};
+use runi_lang::workspace::{FileTree, Workspace, plugin};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{GoldenNode, NodeKind, Pipeline, SyntheticNode};
 use runi_model::name::MANIFEST;
@@ -106,7 +106,8 @@ impl Suite<'_> {
             ParamType::Table(name) => Some(lookup.contract(name).map(|entry| entry.binding.hash.clone())),
             _ => None,
         });
-        Some(json!([body.trim_end(), contracts.collect::<Vec<_>>()]))
+        let functions = plugin::called_in(&self.workspace.environment().plugins, [body.as_str()].into_iter());
+        Some(json!([body.trim_end(), contracts.collect::<Vec<_>>(), functions]))
     }
 
     /// The digest of the content of a file or a directory.

@@ -162,10 +162,12 @@ fn is_utf8(file: &Path) -> bool {
 
 /// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
 fn location(path: &str, declared: Option<&Location>) -> Result<Location, String> {
-    // The name of a file does not tell that it has fixed widths.
-    if let Some(declared) =
-        declared.filter(|declared| matches!(declared.format, Format::FixedWidth(_)) && Location::from_path(path).is_none())
-    {
+    // The name of a file does not tell that it has fixed widths, or the format of a plugin.
+    if let Some(declared) = declared.filter(|declared| {
+        matches!(declared.format, Format::FixedWidth(_) | Format::Plugin(_))
+            && declared.plugin_connector().is_none()
+            && Location::from_path(path).is_none()
+    }) {
         return Ok(Location { path: path.to_owned(), ..declared.clone() });
     }
     let mut found = Location::from_path(path)

@@ -67,5 +67,8 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     files::change_manifest(&root, |text| with_package(text, &args.name, &settings), || fetched.install(&root))?;
     let count = plural(fetched.files() as u64, "file");
     shell.status(Tone::Good, "Added", &format!("the package `{}` with {count} in `{PACKAGES}/{}`; commit them", args.name, args.name));
+    for setting in fetched.unused_plugins(&manifest::read(FILE, &text).manifest) {
+        shell.status(Tone::Note, "Plugin", &format!("to use it, write {setting} in `Runi.toml`"));
+    }
     Ok(Exit::Ok)
 }

@@ -42,6 +42,7 @@ mod logs;
 mod lsp;
 mod pack;
 mod plan;
+mod plugin;
 mod privacy;
 mod promote;
 mod ps;
@@ -121,6 +122,9 @@ pub(crate) enum Command {
     Add(add::AddArgs),
     /// Fetch packages again
     Update(update::UpdateArgs),
+    /// Add your own functions, steps, formats and connectors
+    #[command(subcommand)]
+    Plugin(plugin::PluginCommand),
     /// Compile the workspace to an artifact that runs elsewhere
     Build(build::BuildArgs),
     /// Show what is in an artifact, or compare two
@@ -256,6 +260,7 @@ impl Command {
             Self::Ci(args) => ci::exec(args, global, shell),
             Self::Changelog(args) => changelog::exec(args, global, shell),
             Self::Contract(command) => command.exec(global, shell),
+            Self::Plugin(command) => command.exec(global, shell),
             Self::Add(args) => add::exec(args, global, shell),
             Self::Update(args) => update::exec(args, global, shell),
             Self::Build(args) => build::exec(args, global, shell),

@@ -31,7 +31,11 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         let _ = writeln!(out, "  {mark} {}: {} ({})", verdict.kind, verdict.title, verdict.observed);
     }
     for output in &record.outputs {
-        let guarantee = if runi_model::ir::scheme(&output.path) == Some(runi_model::ir::KAFKA) { ", at least once" } else { "" };
+        let guarantee = if matches!(runi_model::ir::scheme(&output.path), Some(runi_model::ir::KAFKA | runi_model::ir::PLUGIN)) {
+            ", at least once"
+        } else {
+            ""
+        };
         let _ = writeln!(out, "  wrote {}: {} ({}){guarantee}", output.path, plural(output.rows, "row"), bytes(output.bytes));
     }
     for output in record.unwritten.iter().filter(|output| output.reason == NotWritten::Unchanged) {

@@ -10,7 +10,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runi-state", &[]),
     ("runi-lang", &["runi-model", "runi-state"]),
     ("runi-diff", &["runi-model", "runi-lang"]),
-    ("runi-engine", &["runi-model", "runi-state"]),
+    ("runi-plugin", &["runi-model"]),
+    ("runi-engine", &["runi-model", "runi-state", "runi-plugin"]),
     ("runi-interop", &["runi-model", "runi-lang", "runi-engine"]),
     ("runi-emit", &["runi-model", "runi-engine"]),
     ("runi-test", &["runi-model", "runi-state", "runi-lang", "runi-engine"]),
@@ -29,6 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "runi-state",
             "runi-lang",
             "runi-diff",
+            "runi-plugin",
             "runi-engine",
             "runi-interop",
             "runi-emit",
@@ -56,6 +58,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("miette", &["runi-cli"]),
     ("openraft", &["runi-cluster"]),
     ("redb", &["runi-cluster"]),
+    ("wasmtime", &["runi-plugin"]),
     ("landlock", &["runi-agent"]),
 ];
 

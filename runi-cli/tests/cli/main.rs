@@ -51,6 +51,7 @@ mod other_workspaces;
 mod packages;
 mod packaging;
 mod partitions;
+mod plugins;
 mod positions;
 mod privacy;
 mod properties;

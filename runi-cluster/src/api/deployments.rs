@@ -90,7 +90,7 @@ impl ClusterService {
         let declared = blocking(read).await?;
         let declared = declared.ok_or_else(|| Status::not_found(format!("the workspace has no environment `{environment}`")))?;
         let wanted = &declared.deployment;
-        if let Some(reason) = wanted.foreign_secret() {
+        if let Some(reason) = wanted.foreign_secret().or_else(|| declared.obstacle.clone()) {
             return Err(Status::failed_precondition(reason));
         }
         let known = json::<Deployment>(&cluster.barn, &deployment_key(&wanted.workspace, environment)).map_err(status)?;

@@ -39,11 +39,27 @@ pub(crate) struct Difference {
 
 /// The parts that both versions have and that run differently, whether or not their text changed.
 pub(crate) fn differences(old: &Pipeline, new: &Pipeline, engine: &dyn SqlEngine) -> Vec<Difference> {
-    let pipelines = Pipelines::new(old, new, engine);
+    let (old, _) = with_new_plugins(old, new);
+    let pipelines = Pipelines::new(&old, new, engine);
     let mut found = pipelines.nodes();
     found.extend(pipelines.sinks());
     found.extend(pipelines.whole());
     found
+}
+
+/// The old plan with the plugins of the new one, so that it differs only in other things, and what has changed about these plugins.
+pub(crate) fn with_new_plugins(old: &Pipeline, new: &Pipeline) -> (Pipeline, BTreeSet<String>) {
+    let (mut plan, mut messages) = (old.clone(), BTreeSet::new());
+    for before in plan.plugins_mut() {
+        let Some(after) = new.plugins().find(|plugin| plugin.name == before.name) else { continue };
+        if before.digest != after.digest {
+            messages.insert(format!("the code of the plugin `{}` changed", after.name));
+        }
+        let hosts = after.hosts.iter().filter(|host| !before.hosts.contains(host));
+        messages.extend(hosts.map(|host| format!("the plugin `{}` can now reach `{host}`", after.name)));
+        *before = Arc::clone(after);
+    }
+    (plan, messages)
 }
 
 /// Two versions of a pipeline, with their common nodes.

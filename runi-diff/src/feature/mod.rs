@@ -34,7 +34,7 @@ mod sql;
 mod verification;
 
 pub(super) use arguments::named_arguments;
-pub(super) use compiled::{Difference, differences};
+pub(super) use compiled::{Difference, differences, with_new_plugins};
 pub(super) use matching::{earlier_nodes, earlier_sinks};
 pub(super) use privacy::{describe_mask, has_other_key, is_weaker};
 

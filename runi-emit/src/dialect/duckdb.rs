@@ -71,7 +71,7 @@ impl Dialect for DuckDb {
             Compression::Zstd => "'zstd'",
         };
         let rows = match &location.format {
-            Format::FixedWidth(_) | Format::Spreadsheet(_) => return None,
+            Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
             Format::Csv(csv) => {
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
                 let names = if csv.header { by_name.to_owned() } else { format!(", names = [{}]", texts(columns.iter().copied())) };

@@ -14,6 +14,7 @@ pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> 
     let compression = |compression: Compression| format!("Compression::{compression:?}");
     Ok(match &location.format {
         Format::Postgres { .. } | Format::Database { .. } => return Err("a table of a database".to_owned()),
+        Format::Plugin(used) => return Err(format!("`type={}` of a plugin", used.name)),
         Format::Kafka(_) => return Err("a topic of Kafka".to_owned()),
         Format::FixedWidth(_) | Format::Spreadsheet(_) => return Err(format!("`type={}`", location.format.name())),
         _ if location.is_shaped() => return Err("arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned()),

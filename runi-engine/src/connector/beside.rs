@@ -17,6 +17,10 @@ impl OwnPlace {
     #[must_use]
     pub fn of(&self, location: &Location) -> Location {
         let path = &location.path;
+        // Nobody knows a harmless place at the other end of a plugin's connector.
+        if location.plugin_connector().is_some() {
+            return Location::new(path_in_place(&self.path, path), Format::Arrow);
+        }
         let path = match (&location.format, path.rsplit_once('/')) {
             (Format::Postgres { .. } | Format::Kafka(_) | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
                 format!("{database}/{}_{table}", self.environment)

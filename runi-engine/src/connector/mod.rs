@@ -42,10 +42,11 @@ mod local;
 mod log;
 pub(crate) mod object;
 mod postgres;
-mod staged;
+pub(crate) mod staged;
 mod tls;
 
 pub use crate::file_key::FileKey;
+pub use crate::plugin::Plugins;
 pub use beside::OwnPlace;
 pub use databases::Databases;
 pub(crate) use databases::what_remains;
@@ -66,7 +67,7 @@ use crate::run::SecretOrigin;
 use crate::sink::{Ending, SinkSpec, Staged};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use arrow::array::RecordBatch;
-use runi_model::ir::{Location, OBJECT_SCHEMES};
+use runi_model::ir::{Location, OBJECT_SCHEMES, WriteMode};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
@@ -302,7 +303,10 @@ impl Connectors {
     pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
         let spec = &SinkSpec { key: self.key(spec.location)?, ..spec.clone() };
         let location = self.written(spec.location);
-        self.get(&location)?.write(&SinkSpec { location: &location, ..spec.clone() })
+        // A file that stands in for the connector of a plugin has the rows of the last run.
+        let overwrite = WriteMode::OVERWRITE;
+        let mode = if location.format == spec.location.format { spec.mode } else { &overwrite };
+        self.get(&location)?.write(&SinkSpec { location: &location, mode, ..spec.clone() })
     }
 
     /// Where a sink with this location writes.

@@ -1,4 +1,4 @@
-//! The file in the workspace in which the rows for a database wait until they are published.
+//! The file in the workspace in which the rows for a database or a plugin wait until they are published.
 
 use super::display_path;
 use crate::error::EngineError;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Returns the writer of a new file, its directory, and its path from the workspace `root`. If the mode of the sink deletes rows, the last
 /// column is [`DELETED`].
-pub(super) fn create(spec: &SinkSpec<'_>, root: &Path) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
+pub(crate) fn create(spec: &SinkSpec<'_>, root: &Path) -> Result<(FormatWriter, TempDirectory, String), EngineError> {
     let root = root.canonicalize().map_err(EngineError::io("read", root))?;
     let directory = TempDirectory::create(&root)?;
     let path = directory.path().join("rows");
@@ -35,7 +35,7 @@ fn create_private(path: &Path) -> io::Result<File> {
 }
 
 /// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed, but the file is not.
-pub(super) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
+pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
     let mut file = match runi_state::path_without_links(root, path).and_then(File::open) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file?,

@@ -292,6 +292,9 @@ impl Erasure<'_> {
         if matches!(place.location.format, Format::Kafka(_)) && place.report.kind != PlaceKind::Source && found.rows > 0 {
             problems.push("only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention".to_owned());
         }
+        if place.location.plugin_connector().is_some() && place.report.kind != PlaceKind::Source && place.columns().next().is_some() {
+            problems.push("a plugin has passed its rows on; look for the person in the system that has got them".to_owned());
+        }
         if seen.has_unreadable {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
         }
@@ -343,7 +346,7 @@ impl Erasure<'_> {
     fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
         // The log of a table can know the values of files that are gone.
         let may_have = place.report.found.own() > 0 || place.location.format == Format::Delta && place.columns().next().is_some();
-        if place.report.kind == PlaceKind::Source || matches!(place.location.format, Format::Kafka(_)) || !may_have {
+        if place.report.kind == PlaceKind::Source || place.location.only_appends() || !may_have {
             return Ok(());
         }
         if let Some(other) = waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0) {

@@ -34,6 +34,10 @@ impl<'a> Store<'a> {
     pub(super) fn all(place: &'a Place<'a>, options: &'a RunOptions) -> Result<Vec<Self>, EngineError> {
         let is_source = place.report.kind == PlaceKind::Source;
         let location = if is_source { place.location.clone() } else { options.connectors.written(&place.location) };
+        // What such a connector reads need not be what it has got. The report says that the place was not reached.
+        if !is_source && location.plugin_connector().is_some() {
+            return Ok(Vec::new());
+        }
         let whole = Self { place, location, options };
         if place.sink.is_some_and(SinkNode::adds_files) {
             let files = Location { path: format!("{}/part-*", whole.location.path.trim_end_matches('/')), ..whole.location.clone() };
@@ -115,10 +119,7 @@ impl<'a> Store<'a> {
         let (files, is_source) = (self.files(), self.place.report.kind == PlaceKind::Source);
         let mut checked = |decoded: Decoded| {
             // Others write to a topic, too, and it is never written again.
-            if !is_source
-                && !matches!(self.location.format, Format::Kafka(_))
-                && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
-            {
+            if !is_source && !self.location.only_appends() && (!decoded.malformed.is_empty() || !decoded.failures.is_empty()) {
                 let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
                 return Err(EngineError::engine(format!("cannot read `{}`", self.location.path))(why));
             }

@@ -80,8 +80,11 @@ impl SourcePrivacy {
     pub fn shown_text<'f>(&self, text: &'f str) -> Cow<'f, str> {
         let is_known = |name: &str| self.sources.values().filter_map(|labels| labels.known.as_ref()).any(|known| known.contains(name));
         let is_sensitive = |name: &str| self.sources.values().any(|labels| labels.sensitive.contains(name));
-        let has_sensitive = self.sources.values().any(|labels| !labels.sensitive.is_empty());
-        without_values(text, &|name| is_sensitive(name) || has_sensitive && !is_known(name))
+        without_values(text, &|name| is_sensitive(name) || self.has_any_sensitive() && !is_known(name))
+    }
+
+    pub(crate) fn has_any_sensitive(&self) -> bool {
+        self.sources.values().any(|labels| !labels.sensitive.is_empty())
     }
 
     /// Whether records of this source may contain sensitive values.

@@ -69,7 +69,7 @@ fn condition_violations(condition: &CompiledExpr, batch: &RecordBatch) -> Result
     let rows = batch.num_rows();
     match condition.evaluate_bool(batch) {
         Ok(result) => Ok(without_nulls(!result.values(), &result)),
-        Err(error) if rows == 0 => Err(error),
+        Err(error) if rows == 0 || matches!(error, EngineError::Plugin { .. }) => Err(error),
         Err(_) if rows == 1 => Ok(BooleanBuffer::new_set(1)),
         Err(_) => {
             let half = rows / 2;

@@ -7,7 +7,7 @@ use crate::error::EngineError;
 use crate::record::LastOutputs;
 use crate::sink::Batch;
 use runi_model::contract::Mask;
-use runi_model::ir::{ContractBinding, Format, Node, NodeKind, Origin, Pipeline, SinkColumn, SinkNode};
+use runi_model::ir::{ContractBinding, Format, Node, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
 use std::path::Path;
@@ -52,7 +52,9 @@ pub(crate) fn identity(
         scenarios.extend(writer.map(|batch| batch.scenario.clone()));
     }
     read.sort_unstable();
-    Ok(Some(BatchRecord { inputs: hash(&(read, &pipeline.variables)), scenario: hash(&scenarios) }))
+    // A plugin is part of the scenario. If it changes, the same inputs must not add their rows again.
+    let variables: Vec<_> = pipeline.variables.iter().filter(|(_, binding)| binding.function().is_none()).collect();
+    Ok(Some(BatchRecord { inputs: hash(&(read, variables)), scenario: hash(&scenarios) }))
 }
 
 /// The batch of a run that only publishes its quarantine, or of a replay.
@@ -88,19 +90,22 @@ pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| contracts.push(binding.take().map(|binding| binding.hash.clone()));
-    let mut nodes: Vec<Node> = pipeline.nodes.clone();
+    let mut pipeline = pipeline.clone();
+    for plugin in pipeline.plugins_mut().map(Arc::make_mut) {
+        (plugin.limits, plugin.hosts) = (PluginLimits::default(), Vec::new());
+    }
+    let (mut nodes, mut sinks) = (pipeline.nodes, pipeline.sinks);
     for node in &mut nodes {
         node.origin = Origin::default();
         take(&mut node.contract);
         match &mut node.kind {
             NodeKind::Source(source) => take(&mut source.contract),
             // With another day, the same files are another batch.
-            NodeKind::Rows(rows) if rows.uses.is_none() => rows.bindings.clear(),
-            NodeKind::Query(query) if query.uses.is_none() => query.bindings.clear(),
+            NodeKind::Rows(rows) if rows.uses.is_none() => rows.bindings.retain(|(_, binding)| binding.function().is_some()),
+            NodeKind::Query(query) if query.uses.is_none() => query.bindings.retain(|(_, binding)| binding.function().is_some()),
             NodeKind::Rows(_) | NodeKind::Query(_) => {}
         }
     }
-    let mut sinks: Vec<SinkNode> = pipeline.sinks.clone();
     for sink in &mut sinks {
         sink.origin = Origin::default();
         sink.deletion_vectors = false;
@@ -108,6 +113,8 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         take(&mut sink.contract);
     }
     let checks: Vec<_> = pipeline.checks.iter().map(|check| (check.input, &check.condition)).collect();
+    // Checks and sinks can call plugins, too.
+    contracts.extend(plugins_in(&pipeline.variables).map(|plugin| Some(plugin.digest.clone())));
     hash(&(nodes, sinks, checks, contracts))
 }
 

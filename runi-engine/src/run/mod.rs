@@ -60,6 +60,7 @@ pub use turn::Turn;
 use crate::alerts;
 use crate::connector::Connectors;
 use crate::error::EngineError;
+use crate::plugin::PluginCalls;
 use crate::quarantine::{Example, Examples, SourcePrivacy};
 use crate::record::{LastOutputs, RunLog};
 use crate::sink::{Claims, PublishJournal, Unfinished};
@@ -295,7 +296,9 @@ fn attempt(
     };
     let mask_keys = secret::mask_keys(pipeline, &options.secrets, &options.root)?;
     let spools = crate::sink::TempDirectory::create(&options.root)?;
-    let evaluation = Evaluation::new(clock, options.memory_limit);
+    let privacy = Arc::new(SourcePrivacy::new(pipeline));
+    let plugins = PluginCalls::new(!privacy.has_any_sensitive());
+    let evaluation = Evaluation::new(clock, options.memory_limit).with_plugins(plugins);
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
         connectors: if options.recorded { options.connectors.clone() } else { options.connectors.clone().writing_in_place() },
@@ -316,7 +319,7 @@ fn attempt(
         raw_quarantine: pipeline.raw_quarantine,
         examples: Arc::clone(examples),
         recorded: options.recorded,
-        privacy: Arc::new(SourcePrivacy::new(pipeline)),
+        privacy,
         interrupt: Arc::clone(&options.interrupt),
         failed: AtomicBool::new(false),
     });
@@ -329,7 +332,7 @@ fn attempt(
         memory_limit: Some(options.memory_limit),
         spill_directory: Some(context.spool_dir.clone()),
     };
-    let session = QuerySession::new(clock, &limits)?;
+    let session = QuerySession::for_run(&context.evaluation, &limits)?;
     record.drift = finish::drift_records(pipeline, &sources);
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
@@ -356,6 +359,8 @@ fn attempt(
         }
     });
     is_done.store(true, Relaxed);
+    // The optimizer ignores the errors of constants.
+    let result = result.and_then(|()| context.evaluation.check_plugins());
     match result {
         // A worker inside of a long join does not notice the signal in time. Abandon it, because nothing is published anyway.
         Err(EngineError::Interrupted) => {

@@ -1,4 +1,5 @@
-//! Removes sensitive values from paths, such as that in `name=Ann/part-0.parquet`, before a run reports or records them.
+//! Removes sensitive values from paths, such as that in `name=Ann/part-0.parquet`, before a run reports or records them. It also
+//! decides whether an error may quote a plugin.
 
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
@@ -23,6 +24,10 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
         EngineError::BadShape { code, source_name, file, message } => {
             EngineError::BadShape { code, file: shown(&source_name, &file), source_name, message }
         }
+        EngineError::Plugin { reading, error } => EngineError::Plugin {
+            reading: reading.map(|(source, file)| (source.clone(), shown(&source, &file))),
+            error: if privacy.has_any_sensitive() { error } else { Box::new(error.revealed()) },
+        },
         EngineError::Changed { source_name, file } => EngineError::Changed { file: shown(&source_name, &file), source_name },
         EngineError::Drift { source_name, contract, details } => {
             EngineError::Drift { details: shown(&source_name, &details), source_name, contract }

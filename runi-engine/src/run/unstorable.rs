@@ -52,7 +52,7 @@ impl Flaw {
             // Nested values are JSON there.
             Format::Database { system: runi_model::ir::System::Snowflake, .. } => ty.is_nested(),
             Format::Database { system, .. } => !system.has_all_floats(),
-            Format::Parquet { .. } | Format::Arrow | Format::Delta => false,
+            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Plugin(_) => false,
         };
         match self {
             Self::NotFinite => lacks_floats && contains(ty, DataType::is_floating) && !mask.is_some_and(Mask::hides_infinity),

@@ -82,6 +82,13 @@ pub(crate) enum Decision {
 }
 
 impl Batch {
+    /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they are meant to be new ones.
+    pub(crate) fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
+        // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
+        let origin = self.identity.as_ref().filter(|_| !again).map_or(run_id, |identity| &identity.inputs);
+        blake3::hash([&self.series, sink, origin, digest].join("\0").as_bytes()).to_hex().chars().take(32).collect()
+    }
+
     /// The position that each table has to store.
     #[must_use]
     pub fn new_position(&self) -> Option<&NewPosition> {

@@ -31,6 +31,7 @@ pub(super) enum EncodeError {
     Unsupported(String),
     /// The encoding does not have a character of this column.
     NotEncodable(String),
+    Plugin(Box<runi_plugin::PluginError>),
 }
 
 impl EncodeError {
@@ -38,6 +39,7 @@ impl EncodeError {
         match self {
             Self::Io(source) => EngineError::Io { action: "write", path: path.to_owned(), source },
             Self::NotEncodable(column) => EngineError::NotEncodable { sink: sink.to_owned(), column },
+            Self::Plugin(error) => EngineError::Plugin { reading: None, error },
             Self::Unsupported(message) => EngineError::sink(sink, message),
         }
     }

@@ -36,6 +36,7 @@ mod parquet;
 mod partition;
 mod partitioned;
 mod path;
+mod plugin;
 mod postgres;
 mod publish;
 #[cfg(unix)]

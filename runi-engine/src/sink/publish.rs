@@ -10,7 +10,7 @@ use super::batch::Batch;
 use super::journal::{Decision, PublishJournal};
 use crate::connector::Connectors;
 use crate::error::EngineError;
-use runi_model::ir::{AlertNode, KAFKA, scheme};
+use runi_model::ir::{AlertNode, KAFKA, PLUGIN, scheme};
 use runi_model::record::{FileRecord, NotWritten, RunError, RunRecord, RunStatus, UnwrittenRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -131,9 +131,9 @@ impl Outcome {
         }
         let mut endings: BTreeMap<usize, Ending> = BTreeMap::new();
         let mut failed: Option<EngineError> = None;
-        // A topic comes before the tables that store what has been read. If the machine is lost between them, it gets rows twice, and misses none.
-        let topics = by_connector.remove_entry(&Some(KAFKA));
-        for (scheme, members) in topics.into_iter().chain(by_connector) {
+        // A topic or a plugin comes before the tables that store what has been read. If the machine is lost between them, it gets rows twice, and misses none.
+        let first = [KAFKA, PLUGIN].map(|scheme| by_connector.remove_entry(&Some(scheme)));
+        for (scheme, members) in first.into_iter().flatten().chain(by_connector) {
             let Some(connector) = connectors.of_scheme(scheme) else {
                 failed.get_or_insert_with(|| EngineError::NoConnector { path: format!("{}://", scheme.unwrap_or_default()) });
                 continue;
@@ -151,7 +151,7 @@ impl Outcome {
                 }
             }
             // No table may store a position after rows that a topic lacks.
-            if scheme == Some(KAFKA) && failed.is_some() {
+            if matches!(scheme, Some(KAFKA | PLUGIN)) && failed.is_some() {
                 break;
             }
         }

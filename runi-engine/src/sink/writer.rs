@@ -93,7 +93,7 @@ impl Encoding {
         match self.location.format {
             Format::FixedWidth(_) | Format::Spreadsheet(_) => columns::plain_fields(schema),
             Format::Csv(_) | Format::Json { .. } | Format::Kafka(_) => columns::plain_fields(schema),
-            Format::Arrow => columns::arrow_fields(schema),
+            Format::Arrow | Format::Plugin(_) => columns::arrow_fields(schema),
             Format::Parquet { .. } | Format::Delta | Format::Database { .. } => columns::parquet_fields(schema),
             Format::Postgres { .. } => columns::postgres_fields(schema),
         }
@@ -115,6 +115,7 @@ impl Encoding {
             Format::Kafka(topic) => Box::new(super::messages::MessageEncoder::new(output, fields, topic)),
             Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
+            Format::Plugin(used) => Box::new(super::plugin::PluginEncoder::new(output, fields, used)),
             Format::Delta => return Err(EncodeError::Unsupported("a table is not one file".to_owned())),
         })
     }

@@ -121,6 +121,24 @@ pub(super) fn check(spec: &SourceSpec<'_>, drift: Vec<Drift>) -> Result<Vec<Drif
     Err(EngineError::Drift { source_name: spec.name.to_owned(), contract: contract.name.clone(), details })
 }
 
+/// The drift that counts for the results of a plugin. As in JSON, columns have no order, their names and types may quote values, and a page need not have all.
+pub(super) fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<Drift> {
+    let is_sensitive = spec.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty());
+    let counts = |drift: &Drift| !matches!(drift, Drift::Missing { .. }) || found.iter().filter(|other| *other == drift).count() == pages;
+    let (mut seen, mut kept) = (std::collections::BTreeSet::new(), Vec::new());
+    for drift in found.iter().filter(|drift| seen.insert(drift.to_string()) && counts(drift)) {
+        kept.push(match if let Drift::InFile { drift, .. } = drift { drift } else { drift } {
+            Drift::Reordered { .. } => continue,
+            Drift::Extra { .. } if is_sensitive => Drift::Extra { column: HIDDEN.to_owned() },
+            Drift::Retyped { field, declared, .. } if is_sensitive => {
+                Drift::Retyped { field: field.clone(), declared: declared.clone(), actual: HIDDEN.to_owned() }
+            }
+            _ => drift.clone(),
+        });
+    }
+    kept
+}
+
 /// The drift of columns that are not in the contract.
 pub(super) fn extra(mut columns: Vec<String>) -> impl Iterator<Item = Drift> {
     columns.retain(|column| !METADATA.contains(&column.as_str()));

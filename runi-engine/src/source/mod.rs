@@ -39,7 +39,7 @@ pub use read_before::ReadBefore;
 pub(crate) use read_before::{Read, Seen, content};
 pub use sheet::{DetectedSheet, detect_sheet};
 pub use text::{converted, decompressed};
-pub(crate) use typed::{footers, open_table};
+pub(crate) use typed::{footers, open_arrow, open_table, read_stream, stream_schema};
 pub(crate) use whole::{contract_of, drain, read_all};
 
 use crate::connector::{DataFile, FileKey};
@@ -101,6 +101,7 @@ impl SourceSpec<'_> {
             Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
             Format::Parquet { .. }
             | Format::Arrow
+            | Format::Plugin(_)
             | Format::Delta
             | Format::Postgres { .. }
             | Format::Database { .. }
@@ -282,6 +283,7 @@ pub fn open_files(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOpt
         Format::Json { .. } => json::open(spec, files, options),
         Format::Parquet { .. } => typed::open_parquet(spec, files, options),
         Format::Arrow => typed::open_arrow(spec, files, options),
+        Format::Plugin(used) => crate::plugin::source::open_files(spec, used, files, options),
         Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => {
             Err(EngineError::Engine { context: format!("cannot open source `{}`", spec.name), message: "a table is not a file".to_owned() })
         }

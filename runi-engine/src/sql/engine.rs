@@ -24,10 +24,10 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use datafusion::optimizer::AnalyzerRule;
-use runi_model::ir::{MinGroup, QueryNode, WindowKind};
+use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, TypedExpr, TypedQuery, Unbounded, future_columns,
+    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery, Unbounded, future_columns,
 };
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
@@ -55,6 +55,8 @@ pub struct DataFusionEngine {
     inputs: Cache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
     exprs: Cache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
     queries: Cache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
+    /// The engines that also have these functions of plugins.
+    extended: Cache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
 }
 
 impl DataFusionEngine {
@@ -71,6 +73,33 @@ impl DataFusionEngine {
         let Functions { scalar, higher_order, aggregate, window, .. } = &self.functions;
         let names = scalar.keys().chain(higher_order.keys()).chain(aggregate.keys()).chain(window.keys());
         names.map(|name| (name.clone(), self.functions.usage(name))).collect()
+    }
+
+    /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of plugins among its bindings.
+    pub(crate) fn with_text<T>(
+        &self,
+        sql: &str,
+        bindings: &Bindings,
+        work: impl FnOnce(&Self, &SqlText<'_>) -> Result<T, Vec<SqlError>>,
+    ) -> Result<T, Vec<SqlError>> {
+        let text = SqlText::new(sql, bindings)?;
+        let added: Vec<PluginFunction> = bindings.iter().filter_map(|(_, binding)| binding.function().cloned()).collect();
+        if added.is_empty() {
+            return with_stack(|| work(self, &text));
+        }
+        let engine = cached(&self.extended, &added, || self.extend(&added))?;
+        with_stack(|| work(&engine, &text))
+    }
+
+    fn extend(&self, added: &[PluginFunction]) -> Result<Arc<Self>, Vec<SqlError>> {
+        let mut functions = self.functions.clone();
+        if let Some(PluginFunction { plugin, name, .. }) = added.iter().find(|function| !functions.add(function)) {
+            let message = format!("`{name}` of the plugin `{}` has the name of another function", plugin.name);
+            let help = Some("rename it in the plugin and in its `Plugin.toml`".to_owned());
+            return Err(vec![SqlError { kind: SqlErrorKind::Other, message, range: None, help }]);
+        }
+        let (inputs, exprs, queries, extended) = Default::default();
+        Ok(Arc::new(Self { functions, options: Arc::clone(&self.options), inputs, exprs, queries, extended }))
     }
 
     /// Compiles an expression for batches of `schema`, for one run.
@@ -96,10 +125,8 @@ impl DataFusionEngine {
         evaluation: &Evaluation,
         wanted: Option<&ArrowType>,
     ) -> Result<CompiledExpr, EngineError> {
-        with_stack(|| {
-            let ast = SqlText::new(sql, bindings).and_then(|text| text.parse_expr()).map_err(|errors| cannot_plan(sql, &errors))?;
-            evaluate::compile(self, sql, ast, schema, evaluation, wanted)
-        })
+        self.with_text(sql, bindings, |engine, text| Ok(evaluate::compile(engine, sql, text.parse_expr()?, schema, evaluation, wanted)))
+            .map_err(|errors| cannot_plan(sql, &errors))?
     }
 
     fn input(&self, schema: &Schema) -> Result<Arc<RowInput>, Vec<SqlError>> {
@@ -115,7 +142,7 @@ impl DataFusionEngine {
     pub(crate) fn plan(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<LogicalPlan, Vec<SqlError>> {
         let inputs = views.iter().map(|(_, schema)| self.input(schema)).collect::<Result<Vec<_>, _>>()?;
         let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
-        with_stack(|| plan_query(self, &SqlText::new(sql, bindings)?, &views))
+        self.with_text(sql, bindings, |engine, text| plan_query(engine, text, &views))
     }
 
     /// The views for normal forms; `None` if the engine does not know the type of a column.
@@ -137,10 +164,7 @@ impl SqlEngine for DataFusionEngine {
     fn expr(&self, sql: &str, input: &Schema, bindings: &Bindings) -> Result<TypedExpr, Vec<SqlError>> {
         let input = self.input(input)?;
         let key = (input.id, sql.to_owned(), bindings.clone());
-        cached(&self.exprs, &key, || {
-            let text = SqlText::new(sql, bindings)?;
-            with_stack(|| type_expr(self, &text, &input))
-        })
+        cached(&self.exprs, &key, || self.with_text(sql, bindings, |engine, text| type_expr(engine, text, &input)))
     }
 
     fn query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Result<TypedQuery, Vec<SqlError>> {
@@ -152,9 +176,8 @@ impl SqlEngine for DataFusionEngine {
             inputs.push(input);
         }
         cached(&self.queries, &(ids, sql.to_owned(), bindings.clone()), || {
-            let text = SqlText::new(sql, bindings)?;
             let views: Vec<View> = views.iter().zip(&inputs).map(|((name, _), input)| view(name, input)).collect();
-            with_stack(|| type_query(self, &text, &views))
+            self.with_text(sql, bindings, |engine, text| type_query(engine, text, &views))
         })
     }
 
@@ -190,15 +213,14 @@ impl SqlEngine for DataFusionEngine {
     }
 
     fn canonical_expr_as(&self, sql: &str, input: &Schema, called: &BTreeMap<String, String>, bindings: &Bindings) -> Option<Canonical> {
-        let (text, input) = (SqlText::new(sql, bindings).ok()?, self.nullable_input(input)?);
-        if input.reads_untyped(&text) {
-            return None;
-        }
-        with_stack(|| canonical_expr(self, &text, &input.schema, called))
+        let input = self.nullable_input(input)?;
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(if input.reads_untyped(text) { None } else { canonical_expr(engine, text, &input.schema, called) })
+        })
+        .ok()?
     }
 
     fn canonical_query(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<Canonical> {
-        let text = SqlText::new(sql, bindings).ok()?;
         let open = views.iter().map(|(name, schema)| {
             // Because of this additional column, the normal form of `*` differs from that of a list of all current columns.
             let mut open = schema.clone();
@@ -206,12 +228,12 @@ impl SqlEngine for DataFusionEngine {
             (name.clone(), open)
         });
         let sources = self.nullable_views(&open.collect::<Vec<_>>())?;
-        with_stack(|| canonical_query(self, &text, &sources))
+        self.with_text(sql, bindings, |engine, text| Ok(canonical_query(engine, text, &sources))).ok()?
     }
 
     fn canonical_rows(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<String> {
-        let (text, sources) = (SqlText::new(sql, bindings).ok()?, self.nullable_views(views)?);
-        with_stack(|| canonical_rows(self, &text, &sources))
+        let sources = self.nullable_views(views)?;
+        self.with_text(sql, bindings, |engine, text| Ok(canonical_rows(engine, text, &sources))).ok()?
     }
 
     fn widens(&self, from: &DataType, to: &DataType) -> bool {

@@ -19,22 +19,20 @@ pub(super) struct Evaluated {
 /// Evaluates `expr` for the chosen rows; `None` means all rows.
 pub(super) fn evaluate(expr: &CompiledExpr, batch: &RecordBatch, chosen: Option<&BooleanBuffer>) -> Result<Evaluated, EngineError> {
     // Try the whole batch first, because it is faster to evaluate too many rows than to copy the chosen ones.
-    if let Ok(values) = expr.evaluate(batch) {
-        return Ok(Evaluated { values, failures: Vec::new() });
+    // But a plugin may fail for the others, and must not see them.
+    if chosen.is_none() || !expr.calls_plugin() {
+        match expr.evaluate(batch) {
+            Ok(values) => return Ok(Evaluated { values, failures: Vec::new() }),
+            Err(error @ EngineError::Plugin { .. }) => return Err(error),
+            Err(_) => {}
+        }
     }
-    let evaluated = match chosen {
-        None => evaluate_in_parts(expr, batch),
-        Some(chosen) => filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None))
-            .and_then(|subset| evaluate_in_parts(expr, &subset))
-            .and_then(|evaluated| scatter(&evaluated, chosen)),
-    };
-    evaluated.map_err(EngineError::engine(format!("cannot evaluate `{}`", expr.sql())))
-}
-
-fn evaluate_in_parts(expr: &CompiledExpr, batch: &RecordBatch) -> Result<Evaluated, ArrowError> {
+    let failed = || EngineError::engine(format!("cannot evaluate `{}`", expr.sql()));
+    let subset = chosen.map(|chosen| filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None))).transpose().map_err(failed())?;
     let mut parts = Parts::default();
-    parts.add(expr, batch, 0);
-    parts.finish(expr)
+    parts.add(expr, subset.as_ref().unwrap_or(batch), 0)?;
+    let evaluated = parts.finish(expr).map_err(failed())?;
+    chosen.map(|chosen| scatter(&evaluated, chosen)).unwrap_or(Ok(evaluated)).map_err(failed())
 }
 
 /// Moves the values of the chosen rows back to their positions in the batch.
@@ -64,16 +62,17 @@ struct Parts {
 }
 
 impl Parts {
-    fn add(&mut self, expr: &CompiledExpr, batch: &RecordBatch, offset: usize) {
+    fn add(&mut self, expr: &CompiledExpr, batch: &RecordBatch, offset: usize) -> Result<(), EngineError> {
         let rows = batch.num_rows();
         if rows == 0 || self.size > expr.size_limits().batch {
-            return;
+            return Ok(());
         }
         match expr.evaluate(batch) {
             Ok(values) => {
                 self.size = self.size.saturating_add(total_size(&values));
                 self.values.push(values);
             }
+            Err(error @ EngineError::Plugin { .. }) => return Err(error),
             Err(error) if rows == 1 => {
                 let message = match error {
                     EngineError::Engine { message, .. } => message,
@@ -84,10 +83,11 @@ impl Parts {
             }
             Err(_) => {
                 let half = rows / 2;
-                self.add(expr, &batch.slice(0, half), offset);
-                self.add(expr, &batch.slice(half, rows - half), offset + half);
+                self.add(expr, &batch.slice(0, half), offset)?;
+                self.add(expr, &batch.slice(half, rows - half), offset + half)?;
             }
         }
+        Ok(())
     }
 
     fn finish(self, expr: &CompiledExpr) -> Result<Evaluated, ArrowError> {

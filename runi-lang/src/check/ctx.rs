@@ -4,6 +4,7 @@ use super::interval::{BOUNDS, of_tests};
 use super::location::interpolate;
 use super::{ContractEntry, Lookup};
 use crate::ast::{Scenario, Sql};
+use crate::workspace::plugin;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
 use runi_model::interval::Interval;
@@ -111,7 +112,7 @@ impl<'a> Ctx<'a> {
         }
     }
 
-    /// The variables of the environment that the SQL of a scenario reads.
+    /// The variables of the environment that the SQL of a scenario reads, and the functions of plugins that it calls.
     pub(crate) fn variables(&self, scenario: &Scenario) -> Bindings {
         let vars = &self.lookup.environment().vars;
         let reads = |sql: &Sql, name: &str| {
@@ -121,7 +122,13 @@ impl<'a> Ctx<'a> {
         let used = vars.iter().filter(|(name, _)| scenario.sql().any(|sql| reads(sql, name)));
         let used = used.map(|(name, variable)| (name.clone(), variable.binding()));
         let bounds = of_tests(scenario).into_iter().flat_map(Interval::bindings);
-        bounds.chain(used.filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()))).collect()
+        let used = used.filter(|(name, _)| scenario.interval.is_none() || !BOUNDS.contains(&name.as_str()));
+        bounds.chain(used).chain(self.functions(scenario.sql())).collect()
+    }
+
+    /// The functions and steps of plugins that these texts call.
+    pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s Sql>) -> Bindings {
+        plugin::called_in(&self.lookup.environment().plugins, texts.map(|sql| sql.text.as_str()))
     }
 
     /// Types an expression and reports its errors.
@@ -179,8 +186,14 @@ impl<'a> Ctx<'a> {
     }
 
     pub(crate) fn sql_errors(&self, sql: &Sql, errors: &[SqlError], is_later_step: &dyn Fn(&str) -> bool) {
-        for error in errors {
-            self.emit(sql_error(self.place(range_in_file(sql, error.range.as_ref())), error, is_later_step));
+        for mut error in errors.iter().cloned() {
+            // The engine knows only those functions of plugins that are spelled correctly.
+            if let SqlErrorKind::UnknownFunction { known, .. } = &mut error.kind {
+                known.extend(
+                    self.lookup.environment().plugins.iter().flat_map(|plugin| &plugin.functions).map(|function| function.name.clone()),
+                );
+            }
+            self.emit(sql_error(self.place(range_in_file(sql, error.range.as_ref())), &error, is_later_step));
         }
     }
 }

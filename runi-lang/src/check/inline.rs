@@ -36,16 +36,17 @@ impl<'w> ScenarioChecker<'w, '_> {
         if let Some(sql) = select(&def.body) {
             return self.inline_select(entry, &def, sql, applied, input, on_fail);
         }
+        let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
         let input = self.views.get(input)?;
         let muted = self.ctx.muted(&entry.key.path);
-        let mut rows = type_rows(&muted, &input.cols, &def.body, &applied.bindings, on_fail);
+        let mut rows = type_rows(&muted, &input.cols, &def.body, &bindings, on_fail);
         for col in &applied.cols {
             let Some(typed) = find(&rows.cols, &col.column.name) else { continue };
             if typed.column.ty != col.column.ty && !(typed.column.ty.is_textual() && col.column.ty.is_textual()) {
                 cast_last_assignment(&mut rows.actions, &col.column.name, &col.column.ty);
             }
         }
-        Some(rows_node(rows, input.node, Some(entry.key.display()), applied.bindings.clone(), on_fail))
+        Some(rows_node(rows, input.node, Some(entry.key.display()), bindings, on_fail))
     }
 
     /// The definition of a step, if it is in the same file as the scenario.
@@ -80,7 +81,8 @@ impl<'w> ScenarioChecker<'w, '_> {
         let views: Vec<(String, Vec<TracedColumn>)> =
             passed.iter().map(|view| (view.name.clone(), visible_columns(&view.cols, &view.visible))).collect();
         let muted = self.ctx.muted(&entry.key.path);
-        let typed = type_select(&muted, &views, &def.body, sql, &applied.bindings, on_fail, &|_| false);
+        let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
+        let typed = type_select(&muted, &views, &def.body, sql, &bindings, on_fail, &|_| false);
         let mut nodes = Vec::new();
         for (view, (_, visible)) in passed.iter().zip(&views) {
             if typed.views.contains(&view.name) {
@@ -90,7 +92,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         Some(NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
             uses: Some(entry.key.display()),
-            bindings: applied.bindings.clone(),
+            bindings,
             views: nodes,
             then: typed.then,
             on_fail,

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod databases;
+mod plugin;
 mod shapes;
 mod topic;
 
@@ -90,6 +91,11 @@ pub(super) fn written_path(
     has_interval: bool,
 ) -> Option<String> {
     let value = |key: &str| arguments.get(key).and_then(|(text, _)| interpolate(text, vars, has_interval).ok());
+    let of_plugin =
+        value("type").filter(|ty| environment.plugins.iter().any(|plugin| plugin.types.get(ty).is_some_and(|ty| ty.is_connector)));
+    if let Some(connector) = of_plugin {
+        return Some(plugin::address(&connector, &value("path")?));
+    }
     match (value("path"), value("table"), value("connection")) {
         (Some(path), None, _) => Some(normalize_path(&path)),
         (Some(path), Some(table), None) => Some(Location::in_file(System::parse(&value("type")?)?, &normalize_path(&path), &table)?.path),

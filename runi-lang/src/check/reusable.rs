@@ -112,6 +112,7 @@ pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Opti
             placeholders.input.push(TracedColumn::new(Column { name: name.value.clone(), ty: ty.value.clone(), nullable: true }));
         }
     }
+    placeholders.bindings.extend(ctx.functions(def.body.sql()));
     is_valid.then_some(placeholders)
 }
 

@@ -278,7 +278,8 @@ impl RowsChecker<'_, '_> {
                 None
             }
             None => {
-                let known: Vec<String> = self.bindings.iter().map(|(name, _)| name.clone()).collect();
+                let known: Vec<String> =
+                    self.bindings.iter().filter(|(_, binding)| binding.function().is_none()).map(|(name, _)| name.clone()).collect();
                 self.ctx.emit(unknown_parameter(self.ctx.place(target.range), parameter, &known));
                 None
             }

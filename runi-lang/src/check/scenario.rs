@@ -142,9 +142,10 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.requirements.push(Requirement { kind, value, at: place.at });
     }
 
-    /// Requires the secret that encrypts the files of a source or a sink.
+    /// Requires the secret that encrypts the files of a source or a sink, and those that the connector of a plugin gets.
     pub(crate) fn require_key(&mut self, endpoint: &Endpoint) {
-        if let Some(reference) = endpoint.location.as_ref().and_then(Location::encryption_key) {
+        let of_plugin = endpoint.location.iter().filter_map(Location::plugin_connector).flat_map(|connector| connector.secrets.values());
+        for reference in endpoint.location.iter().filter_map(Location::encryption_key).chain(of_plugin) {
             self.require(RequirementKind::Secret, reference.clone(), endpoint.place.clone());
         }
     }

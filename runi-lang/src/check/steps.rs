@@ -12,7 +12,7 @@ use super::resolve::{apply_signature, find_definition};
 use super::rows::{TypedRows, type_rows};
 use super::scenario::{ScenarioChecker, View};
 use super::sources;
-use crate::ast::{Sql, StepUse};
+use crate::ast::{Sql, StepBody, StepUse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{unknown_parameter, unknown_view};
@@ -144,8 +144,14 @@ impl ScenarioChecker<'_, '_> {
         let mut choices = input.rows.clone();
         choices.merge(&rows.choices);
         let (quarantines, is_broken) = (rows.quarantines, rows.is_broken);
-        let kind = rows_node(rows, input.node, None, self.variables.clone(), on_fail);
+        let kind = rows_node(rows, input.node, None, self.bindings_of(&step.body), on_fail);
         Some(StepOutput { cols, rows: choices, quarantines, is_broken, written: Vec::new(), kind })
+    }
+
+    /// All variables, and only its own functions of plugins. So a call in another step does not change this one.
+    fn bindings_of(&self, body: &StepBody) -> Bindings {
+        let variables = self.variables.iter().filter(|(_, binding)| binding.function().is_none()).cloned();
+        variables.chain(self.ctx.functions(body.sql())).collect()
     }
 
     fn own_select(&self, step: &StepUse, sql: &Sql, input: &View) -> Option<StepOutput> {
@@ -183,7 +189,7 @@ impl ScenarioChecker<'_, '_> {
         let kind = NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
             uses: None,
-            bindings: self.variables.clone(),
+            bindings: self.bindings_of(&step.body),
             views: self.nodes_of_views(&typed, input.node),
             then: typed.then,
             on_fail,

@@ -278,7 +278,9 @@ impl<'d> Completer<'d> {
             }
         });
         if qualifier.is_none() && !wants_table {
-            functions.into_iter().for_each(|(name, usage)| self.add(Kind::Function, name, usage.unwrap_or_default()));
+            let of_plugins = self.document.lookup.environment().plugins.iter().flat_map(|plugin| &plugin.functions);
+            let of_plugins: Vec<_> = of_plugins.map(|function| (function.name.clone(), Some(function.usage()))).collect();
+            functions.into_iter().chain(of_plugins).for_each(|(name, usage)| self.add(Kind::Function, name, usage.unwrap_or_default()));
         }
     }
 }

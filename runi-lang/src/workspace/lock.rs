@@ -46,6 +46,9 @@ pub struct LockedPackage {
     pub license: Option<String>,
     /// The result of [`content`].
     pub content: String,
+    /// The files of its plugins, relative to the package.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plugin_files: Vec<String>,
     /// Whether a trusted key had signed it when it was fetched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signed: bool,
@@ -82,6 +85,9 @@ impl Lock {
     pub fn read(text: Option<&str>) -> Result<Self, Box<Diagnostic>> {
         let Some(text) = text else { return Ok(Self::default()) };
         match toml::from_str::<Self>(text) {
+            Ok(lock) if lock.packages.iter().flat_map(|package| &package.plugin_files).any(|path| !super::plugin::is_plain_path(path)) => {
+                Err(Box::new(problems::invalid_lock("a path in `plugin_files` leaves its package")))
+            }
             Ok(lock) if lock.version == VERSION => Ok(lock),
             Ok(lock) => {
                 let reason = format!("it has the version {}, and this program reads version {VERSION}", lock.version);
@@ -148,6 +154,7 @@ mod tests {
             revision: "a".repeat(40),
             version: None,
             license: Some("MIT".to_owned()),
+            plugin_files: Vec::new(),
             signed: false,
             content: content.to_owned(),
         }

@@ -22,6 +22,7 @@ mod misplaced;
 pub mod package;
 mod permission;
 mod pipelines;
+pub mod plugin;
 mod processing;
 mod report;
 mod runnable;
@@ -108,6 +109,8 @@ struct Settings {
     lock: Result<lock::Lock, Box<Diagnostic>>,
     /// Differences between `Runi.lock`, the manifest and the files of packages.
     packages: Vec<Diagnostic>,
+    /// The problems of plugins.
+    plugins: Vec<Diagnostic>,
     environment: Arc<Environment>,
     herds: Arc<Herds>,
 }
@@ -119,6 +122,7 @@ impl Default for Settings {
             reading: manifest::Reading::default(),
             lock: Ok(lock::Lock::default()),
             packages: Vec::new(),
+            plugins: Vec::new(),
             environment: Arc::default(),
             herds: Arc::default(),
         }

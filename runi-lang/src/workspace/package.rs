@@ -1,8 +1,8 @@
-//! What a workspace gives to others: its contracts and reusable steps.
+//! What a workspace gives to others: its contracts, reusable steps and plugins.
 
 use super::files::{FileTree, Role, Scope};
 use super::manifest::{self, Manifest};
-use super::{OpenError, lock};
+use super::{OpenError, lock, plugin};
 use crate::syntax::{FileKind, SyntaxKind, decode, parse};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ pub struct Package {
     pub manifest: Manifest,
     /// By path, relative to the package.
     pub files: BTreeMap<String, Vec<u8>>,
+    /// The paths of the files that belong to plugins.
+    pub plugin_files: Vec<String>,
 }
 
 impl Package {
@@ -34,7 +36,13 @@ impl Package {
             };
             files.extend(shared.map(|bytes| (entry.path.to_string(), bytes)));
         }
-        Ok(Self { manifest, files })
+        let (plugins, _) = plugin::load(tree, &manifest, None);
+        let own = plugins.iter().filter(|plugin| plugin.package().is_none());
+        let of_plugins: BTreeMap<String, Vec<u8>> =
+            own.flat_map(|plugin| plugin.files().map(|(path, bytes)| (path, bytes.to_vec()))).collect();
+        let plugin_files = of_plugins.keys().cloned().collect();
+        files.extend(of_plugins);
+        Ok(Self { manifest, files, plugin_files })
     }
 
     /// The hash of the files, as in `Runi.lock`.

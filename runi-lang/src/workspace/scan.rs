@@ -154,9 +154,11 @@ impl Workspace {
                 why,
             })?;
         }
+        let plugins;
+        (environment.plugins, plugins) = super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
         let environment = Arc::new(environment);
         let herds = Arc::clone(&self.settings.herds);
-        self.settings = Settings { text, lock, packages: Vec::new(), environment, herds, reading };
+        self.settings = Settings { text, lock, packages: Vec::new(), plugins, environment, herds, reading };
         Ok(())
     }
 
@@ -224,9 +226,13 @@ impl Workspace {
     /// The hash of the files of a package. `None` if there are none.
     fn package_content(&self, name: &str) -> Option<String> {
         let start = format!("{}/{name}/", manifest::PACKAGES);
-        let mut files = self.files.iter().filter_map(|(path, file)| Some((path.strip_prefix(&start)?, file.hash))).peekable();
-        files.peek()?;
-        Some(lock::content(files))
+        let mut files: std::collections::BTreeMap<&str, _> =
+            self.files.iter().filter_map(|(path, file)| Some((path.strip_prefix(&start)?, file.hash))).collect();
+        let of_plugins = self.locked_packages().iter().filter(|package| package.name == name).flat_map(|package| &package.plugin_files);
+        files.extend(
+            of_plugins.filter_map(|path| Some((path.as_str(), blake3::hash(&self.tree.read(&format!("{start}{path}")).ok()?).into()))),
+        );
+        (!files.is_empty()).then(|| lock::content(files.into_iter()))
     }
 
     fn is_suspect(&self, entry: &Entry) -> bool {

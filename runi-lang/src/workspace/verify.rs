@@ -24,7 +24,7 @@ impl Workspace {
     /// The problems that do not belong to the check of a single file.
     pub(super) fn verify(&self) -> Vec<Diagnostic> {
         let mut found = self.settings.reading.diagnostics.clone();
-        found.extend(self.settings.packages.iter().cloned());
+        found.extend(self.settings.packages.iter().chain(&self.settings.plugins).cloned());
         found.extend(self.tree.problems());
         let manifest = self.manifest();
         found.extend(self.tree.misplaced(&Scope::of(manifest)).iter().map(|path| super::misplaced::diagnostic(path, manifest)));

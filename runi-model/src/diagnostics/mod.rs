@@ -31,6 +31,7 @@ pub mod history;
 pub mod interop;
 pub mod kafka;
 pub mod names;
+pub mod plugins;
 pub mod privacy;
 pub mod properties;
 pub mod run;
@@ -73,6 +74,7 @@ const GROUPS: &[&[&Code]] = &[
     synth::ALL,
     properties::ALL,
     emit::ALL,
+    plugins::ALL,
 ];
 
 /// All codes, ordered by number.

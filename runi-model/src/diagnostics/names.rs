@@ -216,8 +216,8 @@ pub fn missing_parameter(place: Place, step: &str, name: &str, ty: &str) -> Diag
 }
 
 #[must_use]
-pub fn unknown_connector(place: Place, name: &str) -> Diagnostic {
-    let known = ConnectorType::available_names();
+pub fn unknown_connector(place: Place, name: &str, of_plugins: impl Iterator<Item = String>) -> Diagnostic {
+    let known: Vec<String> = ConnectorType::available_names().into_iter().chain(of_plugins).collect();
     let diagnostic = Diagnostic::new(&UNKNOWN_CONNECTOR, place, format!("unknown connector `{name}`")).with_label("not a connector type");
     let is_workbook = ["excel", "xlsx", "xlsm", "xls", "ods"].contains(&name);
     match if is_workbook { Some("spreadsheet") } else { nearest(name, &known) } {

@@ -1,6 +1,6 @@
 //! The pipeline of one interval.
 
-use super::{Location, NodeKind, Pipeline};
+use super::{Format, Location, NodeKind, Pipeline};
 use crate::interval::Interval;
 use crate::sql::Bindings;
 
@@ -9,6 +9,13 @@ impl Location {
     #[must_use]
     pub fn of_all_intervals(&self) -> Self {
         Self { path: self.path.replace("${start}", "*").replace("${end}", "*"), ..self.clone() }
+    }
+
+    fn narrow_to(&mut self, interval: Interval) {
+        self.path = interval.in_path(&self.path);
+        if let Format::Plugin(used) = &mut self.format {
+            used.options.values_mut().for_each(|value| *value = interval.in_path(value));
+        }
     }
 }
 
@@ -28,13 +35,13 @@ impl Pipeline {
         bind(&mut pipeline.variables);
         for node in &mut pipeline.nodes {
             match &mut node.kind {
-                NodeKind::Source(source) => source.location.path = interval.in_path(&source.location.path),
+                NodeKind::Source(source) => source.location.narrow_to(interval),
                 NodeKind::Rows(rows) if rows.uses.is_none() => bind(&mut rows.bindings),
                 NodeKind::Query(query) if query.uses.is_none() => bind(&mut query.bindings),
                 NodeKind::Rows(_) | NodeKind::Query(_) => {}
             }
         }
-        pipeline.sinks.iter_mut().for_each(|sink| sink.location.path = interval.in_path(&sink.location.path));
+        pipeline.sinks.iter_mut().for_each(|sink| sink.location.narrow_to(interval));
         pipeline.alerts.iter_mut().for_each(|alert| alert.target = interval.in_path(&alert.target));
         pipeline
     }

@@ -50,6 +50,8 @@ pub enum Format {
         /// How the environment logs in.
         connection: String,
     },
+    /// A format or a connector of a plugin.
+    Plugin(super::PluginType),
 }
 
 /// The syntax of delimited text.
@@ -235,7 +237,7 @@ impl Format {
         Self::Parquet { encryption_key: None }
     }
 
-    /// The value of `type=`.
+    /// The value of `type=`, or `plugin`.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -249,6 +251,7 @@ impl Format {
             Self::Delta => "delta",
             Self::Database { system, .. } => system.name(),
             Self::Postgres { .. } => POSTGRES,
+            Self::Plugin(_) => super::PLUGIN,
         }
     }
 
@@ -272,6 +275,7 @@ impl Format {
             Self::Delta => RecordFormat::Delta,
             Self::Database { .. } => RecordFormat::Database,
             Self::Postgres { .. } => RecordFormat::Postgres,
+            Self::Plugin(_) => RecordFormat::Plugin,
         }
     }
 }
@@ -289,6 +293,7 @@ pub enum RecordFormat {
     Delta,
     Database,
     Postgres,
+    Plugin,
 }
 
 impl RecordFormat {
@@ -301,7 +306,7 @@ impl RecordFormat {
             Self::Json => &["json", "jsonl", "ndjson"],
             Self::Parquet | Self::Delta => &["parquet"],
             Self::Arrow => &["arrow", "arrows", "ipc", "feather"],
-            Self::Database | Self::Kafka | Self::Postgres => &[],
+            Self::Database | Self::Kafka | Self::Postgres | Self::Plugin => &[],
         }
     }
 
@@ -311,7 +316,7 @@ impl RecordFormat {
         let path = path.to_ascii_lowercase();
         let is_compressed = Compression::Auto.resolve(&path) != Compression::None;
         let name = if is_compressed { path.rsplit_once('.').map_or("", |(name, _)| name) } else { &path };
-        extension(name).is_some_and(|extension| self.extensions().contains(&extension))
+        self == Self::Plugin || extension(name).is_some_and(|extension| self.extensions().contains(&extension))
     }
 }
 
@@ -336,6 +341,7 @@ impl std::fmt::Display for RecordFormat {
             Self::Delta => f.write_str("a Delta table"),
             Self::Database => f.write_str("a table of a database"),
             Self::Postgres => f.write_str("a PostgreSQL table"),
+            Self::Plugin => f.write_str("a format of a plugin"),
         }
     }
 }

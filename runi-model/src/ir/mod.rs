@@ -11,6 +11,7 @@ mod golden;
 mod kafka;
 mod location;
 mod partitions;
+mod plugin;
 mod resources;
 mod shape;
 mod sheet;
@@ -29,6 +30,9 @@ pub use location::{
     Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database, has_password, is_bucket, path_in_place, scheme,
 };
 pub use partitions::is_partition_file;
+pub use plugin::{
+    Gives, PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginType, Program, Typed, plugins_in, plugins_in_mut,
+};
 pub use resources::{DEFAULT_MEMORY, Priority, Resources};
 pub use shape::{Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16};
 pub use sheet::{CellRange, Merged, SHEET_COLUMNS, Sheet, column_letters};
@@ -86,7 +90,7 @@ pub struct Pipeline {
     pub herd: Option<String>,
     pub labels: Vec<String>,
     pub environment: String,
-    /// The variables that its SQL reads. The nodes of its own steps have them too.
+    /// The variables and the functions of plugins that its SQL uses. The nodes of its own steps have them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub variables: Bindings,
     /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`] replaces them.

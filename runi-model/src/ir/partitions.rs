@@ -11,7 +11,7 @@ impl Location {
     pub fn partition_file(&self) -> Option<String> {
         let (extension, compression) = match self.format {
             Format::Csv(Csv { compression, .. }) => ("csv", compression),
-            Format::FixedWidth(_) | Format::Spreadsheet(_) => return None,
+            Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
             Format::Json { compression } => ("jsonl", compression),
             Format::Parquet { .. } => ("parquet", Compression::None),
             Format::Arrow => ("arrow", Compression::None),

@@ -17,7 +17,7 @@ pub use operator::{Influence, Operator};
 pub use text::{cast_sql, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 
-use crate::ir::{MinGroup, QueryNode, WindowKind};
+use crate::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use crate::schema::Schema;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,15 @@ pub enum Binding {
     Column(String),
     /// A view of the scenario.
     Table(String),
+    /// A function or a step of a plugin. Its name ends with `()`, so a `$name` never means it.
+    Function(Box<PluginFunction>),
+}
+
+impl Binding {
+    #[must_use]
+    pub fn function(&self) -> Option<&PluginFunction> {
+        if let Self::Function(function) = self { Some(function) } else { None }
+    }
 }
 
 /// Parameters by name, without `$`.

@@ -129,7 +129,7 @@ pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
 fn entry(component: &Component) -> Entry<'_> {
     let kind = match component.kind {
         Kind::Workspace | Kind::Engine => "application",
-        Kind::Crate | Kind::Connector | Kind::Package => "library",
+        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => "library",
         Kind::Contract | Kind::Dataset => "data",
     };
     Entry {

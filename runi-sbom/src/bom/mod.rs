@@ -1,11 +1,13 @@
-//! What an artifact consists of: the engine with its crates and connectors, the contracts, and the datasets that the scenarios read and write.
+//! What an artifact consists of: the engine with its crates and connectors, the plugins, the contracts, and the datasets that the scenarios read and write.
 
 pub(crate) mod cyclonedx;
 pub(crate) mod spdx;
 
+use crate::oci::Descriptor;
 use runi_lang::workspace::Workspace;
+use runi_lang::workspace::plugin::Installed;
 use runi_model::contract::{Classification, Contract, Owner};
-use runi_model::ir::{ContractBinding, Location, NodeKind, Pipeline, Route};
+use runi_model::ir::{ContractBinding, Location, NodeKind, PLUGIN, Pipeline, Plugin, Program, Route};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +35,7 @@ pub(crate) enum Kind {
     Connector,
     /// A package of the workspace.
     Package,
+    Plugin,
     Contract,
     Dataset,
 }
@@ -118,6 +121,7 @@ impl Inventory {
             inventory.depends("workspace", &found.id);
             inventory.components.push(found);
         }
+        workspace.environment().plugins.iter().for_each(|plugin| inventory.add_plugin(plugin));
         for entry in workspace.contracts() {
             inventory.add_contract(&entry.binding, &entry.path);
         }
@@ -152,8 +156,26 @@ impl Inventory {
         }
     }
 
+    fn add_plugin(&mut self, installed: &Installed) {
+        let plugin = &installed.plugin;
+        let mut found = Component::new(Kind::Plugin, plugin_id(plugin), &plugin.name);
+        found.version = installed.version.clone().unwrap_or_default();
+        found.licence = installed.license.as_deref().map(licence).unwrap_or_default();
+        let program = match &plugin.program {
+            Program::Component(file) => {
+                found.sha256 = plugin.files.0.get(file).map(|bytes| Descriptor::of("", bytes).digest.hex().to_owned()).unwrap_or_default();
+                ("runi:component", file.clone())
+            }
+            Program::Command(command) => ("runi:command", command.join(" ")),
+        };
+        found.properties = vec![("runi:directory", installed.path.clone()), ("runi:hash", plugin.digest.clone()), program];
+        found.properties.extend(plugin.hosts.iter().map(|host| ("runi:host", host.clone())));
+        self.depends(&installed.package().map_or_else(|| "workspace".to_owned(), |package| format!("package:{package}")), &found.id);
+        self.components.push(found);
+    }
+
     fn add_connectors(&mut self, dataset: &str, location: &Location) {
-        for name in [location.format.name(), location.scheme().unwrap_or("file")] {
+        for name in [location.format.name(), location.scheme().unwrap_or("file")].into_iter().filter(|name| *name != PLUGIN) {
             let id = format!("connector:{name}");
             self.depends(dataset, &id);
             if !self.dependencies.contains_key(&id) {
@@ -214,6 +236,7 @@ impl Inventory {
             for source in &read {
                 self.depends(&written, source);
             }
+            pipeline.plugins().for_each(|plugin| self.depends(&written, &plugin_id(plugin)));
         }
     }
 
@@ -243,4 +266,8 @@ fn licence(text: &str) -> String {
 
 fn contract_id(name: &str) -> String {
     format!("contract:{name}")
+}
+
+fn plugin_id(plugin: &Plugin) -> String {
+    format!("plugin:{}", plugin.name)
 }

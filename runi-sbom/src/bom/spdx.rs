@@ -98,11 +98,13 @@ fn package(component: &Component, id: String) -> Package<'_> {
     let supplier = match component.kind {
         Kind::Crate => "crates.io",
         Kind::Engine | Kind::Connector => "Runi",
-        Kind::Workspace | Kind::Package | Kind::Contract | Kind::Dataset => component.owner.as_ref().map_or("unknown", |owner| &owner.name),
+        Kind::Workspace | Kind::Package | Kind::Plugin | Kind::Contract | Kind::Dataset => {
+            component.owner.as_ref().map_or("unknown", |owner| &owner.name)
+        }
     };
     let purpose = match component.kind {
         Kind::Workspace | Kind::Engine => "APPLICATION",
-        Kind::Crate | Kind::Connector | Kind::Package => "LIBRARY",
+        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => "LIBRARY",
         Kind::Contract | Kind::Dataset => "OTHER",
     };
     let reference = |purl| [ExternalRef { reference_category: "PACKAGE-MANAGER", reference_type: "purl", reference_locator: purl }];

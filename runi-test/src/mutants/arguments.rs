@@ -107,7 +107,7 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
             let other = &others.max_by_key(|column| likeness(name, &column.name))?.name;
             Some((other.clone(), Binding::Column(other.clone())))
         }
-        Binding::Table(_) => None,
+        Binding::Table(_) | Binding::Function(_) => None,
     }
 }
 

@@ -14,12 +14,16 @@ use std::path::Path;
 pub struct Inputs {
     read: Places,
     written: Places,
+    /// The directories of plugins.
+    plugins: Places,
 }
 
 impl Inputs {
     /// Adds the places of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));
+        // A plugin may name a file that is not built yet.
+        workspace.manifest().plugins.values().for_each(|plugin| self.plugins.add(workspace, &plugin.path));
         for (_, scenario) in workspace.scenarios() {
             scenario.sources.iter().for_each(|source| self.read.add(workspace, &source.path));
             scenario.sinks.iter().for_each(|sink| self.written.add(workspace, &sink.path));
@@ -40,6 +44,7 @@ impl Inputs {
             return true;
         }
         let is_code = [".dsl", ".contract", ".herd"].iter().any(|extension| name.ends_with(extension));
+        let is_code = is_code || self.plugins.has(path) && !path.contains("/target/") && !path.contains("/__pycache__/");
         // A source can name a file such as `orders.bak`.
         (self.read.paths.contains(path) || !is_temporary(path, name)) && (is_code || self.read.has(path) && !self.written.has(path))
     }

@@ -69,7 +69,11 @@ impl Origin {
         for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
             shell.status(Tone::Note, "Interval", &format!("{interval}; `--start` chooses another one"));
         }
-        Ok(Ok(Catalog::of_workspace(pipelines, self.options(&workspace, &workspace::root(&self.global)?))))
+        Ok(Ok(Catalog::of_workspace(
+            pipelines,
+            workspace.environment().plugins.clone(),
+            self.options(&workspace, &workspace::root(&self.global)?),
+        )))
     }
 
     fn of_data(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {

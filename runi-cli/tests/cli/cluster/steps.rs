@@ -36,6 +36,24 @@ fn the_result_is_that_of_a_run_on_a_laptop() {
 }
 
 #[test]
+fn components_run_in_slices_and_programs_are_refused() {
+    let space = crate::plugins::with_steps(
+        "  @step(name=Here)\n    @do name = same(name) || '1'\n  \
+         @step(name=Rows)\n    @do name = same(name) || '2'\n    @resources(cpu=0.25, memory=300MiB)\n  \
+         @step(name=All)\n    @do select * from all_rows(input, 1)\n    @resources(cpu=0.25)",
+    )
+    .committed();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    assert_eq!(space.text("out/rows.csv"), "id,name\n1,Evil12\n2,\n3,Ada12\n");
+    crate::plugins::as_program(&space, "");
+    space.commit("a program");
+    let refused = cluster.command(root, &["apply"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("a cluster does not start programs"), "{refused:?}");
+}
+
+#[test]
 fn a_step_without_enough_memory_is_named() {
     let space = with_steps(
         "  @step(name=Long)\n    @do select max(a.id) as id, max(repeat(a.name, 1000000 + b.id)) as name from input a, input b\n    \

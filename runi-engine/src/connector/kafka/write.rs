@@ -94,10 +94,7 @@ impl StagedOutput for StagedMessages {
             let registry = cluster.registry.as_ref().ok_or_else(|| EngineError::NoConnection { connection: plan.connection.clone() })?;
             plan.schema = Some(registry.register(topic, *format, text)?.map_err(|why| EngineError::sink(sink, why))?);
         }
-        // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
-        let origin = batch.identity.as_ref().filter(|_| !*again).map_or(&plan.batch, |identity| &identity.inputs);
-        let parts = [batch.series.as_str(), sink.as_str(), origin.as_str(), plan.digest.as_str()];
-        plan.batch = blake3::hash(parts.join("\0").as_bytes()).to_hex().chars().take(32).collect();
+        plan.batch = batch.delivery(sink, *again, &plan.batch, &plan.digest);
         serde_json::to_value(&*plan).map_err(EngineError::engine("cannot plan a publish"))
     }
 

@@ -19,9 +19,9 @@ pub(crate) use rows::RemoteRows;
 pub(crate) use spread::spread;
 
 use crate::error::EngineError;
-use crate::sql::{Evaluation, RunClock, SizeLimits};
+use crate::plugin::PluginCalls;
+use crate::sql::{Evaluation, SizeLimits};
 use arrow::array::RecordBatch;
-use chrono::DateTime;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::sync::Arc;
@@ -62,10 +62,11 @@ pub(crate) struct Remote {
 
 impl Remote {
     /// `inputs` has a batch without rows for each input.
-    fn start(&self, work: Work, inputs: &[RecordBatch]) -> Result<Connection, EngineError> {
+    fn start(&self, mut work: Work, inputs: &[RecordBatch]) -> Result<Connection, EngineError> {
         let (now, sizes) = (self.evaluation.clock.0, SizeLimits::in_config(&self.evaluation.options));
         let clock = (now.timestamp(), now.timestamp_subsec_nanos());
-        let task = Task { step: self.step.clone(), clock, sizes, memory_limit: self.slice.memory_limit, work };
+        let (plugins, reveals) = (work.plugins(), PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals));
+        let task = Task { step: self.step.clone(), clock, sizes, memory_limit: self.slice.memory_limit, work, plugins, reveals };
         let connection = (self.slice.connect)().map_err(|error| self.lost(error))?;
         wire::send(&connection, &task, inputs).map_err(|error| self.lost(error))?;
         Ok(connection)
@@ -89,12 +90,12 @@ impl Remote {
 /// written to encrypted files in `directory`.
 pub fn serve_step(connection: &Connection, directory: &Path) {
     let serve = || {
-        let (task, inputs) = wire::receive::<Task>(connection).map_err(run_is_gone)?;
-        let clock = RunClock(DateTime::from_timestamp(task.clock.0, task.clock.1).unwrap_or_default());
+        let (mut task, inputs) = wire::receive::<Task>(connection).map_err(run_is_gone)?;
+        let evaluation = task.evaluation();
         match &task.work {
-            Work::Rows(node) => rows::serve(connection, node, &inputs, Evaluation::with_sizes(clock, task.sizes)),
-            Work::Query(work) => query::serve(connection, &task, work, &inputs, clock, directory),
-            Work::Part(work) => spread::serve(connection, &task, work, &inputs, clock, directory),
+            Work::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
+            Work::Query(work) => query::serve(connection, &task, work, &inputs, &evaluation, directory),
+            Work::Part(work) => spread::serve(connection, &task, work, &inputs, &evaluation, directory),
         }
     };
     if let Err(error) = serve() {

@@ -10,7 +10,7 @@ use crate::run::executor::join;
 use crate::run::feed_writer::FeedWriter;
 use crate::run::query::{Batches, QueryPlan};
 use crate::run::start_workers;
-use crate::sql::{QuerySession, RunClock, SessionOptions};
+use crate::sql::{Evaluation, QuerySession, SessionOptions};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
@@ -161,7 +161,7 @@ pub(super) fn serve(
     task: &Task,
     work: &QueryWork,
     inputs: &[RecordBatch],
-    clock: RunClock,
+    evaluation: &Evaluation,
     directory: &Path,
 ) -> Result<(), EngineError> {
     let mut feeds: Vec<FeedWriter> = inputs.iter().map(|input| FeedWriter::new(input.schema())).collect();
@@ -171,7 +171,7 @@ pub(super) fn serve(
             tables.push((name.clone(), Arc::new(feed.table(name, work.workers, *rows))));
         }
     }
-    let plan = QueryPlan::new(&session(task, work.workers, work.batch_rows, clock, directory)?, &task.step, &work.query, &tables)?;
+    let plan = QueryPlan::new(&session(task, work.workers, work.batch_rows, evaluation, directory)?, &task.step, &work.query, &tables)?;
     for (feed, (input, _)) in feeds.iter_mut().zip(&work.inputs) {
         feed.reads = work.query.views.iter().filter(|(_, view)| view == input).map(|(name, _)| plan.reads(name)).sum();
     }
@@ -189,7 +189,7 @@ pub(super) fn session(
     task: &Task,
     workers: usize,
     batch_rows: usize,
-    clock: RunClock,
+    evaluation: &Evaluation,
     directory: &Path,
 ) -> Result<QuerySession, EngineError> {
     let limits = SessionOptions {
@@ -198,7 +198,7 @@ pub(super) fn session(
         memory_limit: Some(task.memory_limit),
         spill_directory: Some(directory.to_owned()),
     };
-    QuerySession::with_sizes(clock, &limits, task.sizes)
+    QuerySession::for_run(evaluation, &limits)
 }
 
 pub(super) struct Sizes {

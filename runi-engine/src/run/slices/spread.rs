@@ -11,7 +11,7 @@ use super::{Connection, Remote};
 use crate::error::EngineError;
 use crate::run::feed_writer::FeedWriter;
 use crate::run::query::QueryPlan;
-use crate::sql::{QuerySession, RunClock};
+use crate::sql::{Evaluation, QuerySession};
 use arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::common::{internal_datafusion_err, plan_err};
@@ -56,7 +56,7 @@ pub(super) fn serve(
     task: &Task,
     work: &PartWork,
     views: &[RecordBatch],
-    clock: RunClock,
+    evaluation: &Evaluation,
     directory: &Path,
 ) -> Result<(), EngineError> {
     // They only have to be planned.
@@ -84,7 +84,7 @@ pub(super) fn serve(
         };
         Ok((without_inputs(operator)?, Arc::new(Fill(fill)) as _))
     };
-    let session = session(task, work.workers, work.batch_rows, clock, directory)?;
+    let session = session(task, work.workers, work.batch_rows, evaluation, directory)?;
     let plan =
         QueryPlan::with_operators(&session, &task.step, &work.query, &tables, |logical| session.create_changed_operators(logical, change))?;
     for (feed, (position, _)) in feeds.iter_mut().zip(&work.inputs) {

@@ -4,13 +4,21 @@
 
 use super::Connection;
 use crate::error::EngineError;
+use crate::plugin::PluginCalls;
 use crate::run::spool::{decode, encode};
-use crate::sql::SizeLimits;
+use crate::sql::{Evaluation, RunClock, SizeLimits};
 use arrow::array::RecordBatch;
-use runi_model::ir::{NodeId, QueryNode, RowsNode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use chrono::DateTime;
+use runi_model::ir::{NodeId, Plugin, PluginFiles, QueryNode, RowsNode, plugins_in_mut};
+use runi_model::sql::Bindings;
+use runi_plugin::PluginError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 /// The first message of a connection. It has a batch without rows for each input.
 #[derive(Serialize, Deserialize)]
@@ -22,6 +30,38 @@ pub(super) struct Task {
     pub sizes: SizeLimits,
     pub memory_limit: usize,
     pub work: Work,
+    /// The files of the plugins of the step in base64, by the name of the plugin and by path.
+    pub plugins: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether errors may quote these plugins.
+    pub reveals: bool,
+}
+
+impl Task {
+    /// What the run has for its own expressions. This also gives the plugins their files.
+    pub(super) fn evaluation(&mut self) -> Evaluation {
+        for plugin in plugins_in_mut(self.work.bindings()).map(Arc::make_mut) {
+            let files = self.plugins.get(&plugin.name).into_iter().flatten();
+            plugin.files =
+                PluginFiles(Arc::new(files.filter_map(|(path, text)| Some((path.clone(), STANDARD.decode(text).ok()?))).collect()));
+        }
+        let clock = RunClock(DateTime::from_timestamp(self.clock.0, self.clock.1).unwrap_or_default());
+        Evaluation::with_sizes(clock, self.sizes).with_plugins(PluginCalls::new(self.reveals))
+    }
+}
+
+impl Work {
+    fn bindings(&mut self) -> &mut Bindings {
+        match self {
+            Self::Rows(rows) => &mut rows.bindings,
+            Self::Query(QueryWork { query, .. }) | Self::Part(PartWork { query, .. }) => &mut query.bindings,
+        }
+    }
+
+    /// For [`Task::plugins`].
+    pub(super) fn plugins(&mut self) -> BTreeMap<String, BTreeMap<String, String>> {
+        let files = |plugin: &Plugin| plugin.files.0.iter().map(|(path, bytes)| (path.clone(), STANDARD.encode(bytes))).collect();
+        plugins_in_mut(self.bindings()).map(|plugin| (plugin.name.clone(), files(plugin))).collect()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,6 +102,7 @@ pub(super) enum Failure {
     Query(String),
     OutOfMemory(String),
     Lost(String),
+    Plugin(Box<PluginError>),
     Other(String),
 }
 
@@ -71,6 +112,7 @@ impl Failure {
             EngineError::Query { message, .. } => Self::Query(message),
             EngineError::OutOfMemory { details, .. } => Self::OutOfMemory(details),
             EngineError::SliceLost { source, .. } => Self::Lost(source.to_string()),
+            EngineError::Plugin { error, .. } => Self::Plugin(error),
             other => Self::Other(other.to_string()),
         }
     }
@@ -81,6 +123,7 @@ impl Failure {
             Self::Query(message) => EngineError::Query { stage, message },
             Self::OutOfMemory(details) => EngineError::OutOfMemory { stage, details },
             Self::Lost(cause) => EngineError::SliceLost { stage, source: io::Error::other(cause) },
+            Self::Plugin(error) => EngineError::Plugin { reading: None, error },
             Self::Other(message) => EngineError::Engine { context: format!("step `{stage}` failed"), message },
         }
     }

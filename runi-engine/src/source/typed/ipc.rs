@@ -23,7 +23,7 @@ const MAGIC: &[u8] = b"ARROW1";
 
 /// # Errors
 /// When a file is not valid Arrow IPC, or the contract does not allow its drift.
-pub(in crate::source) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+pub(crate) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
     let mut columns = Columns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
@@ -71,10 +71,7 @@ impl Body {
         let mut reader = file.reader();
         let mut magic = [0; 6];
         if file.len() < 10 || reader.read_exact(&mut magic).is_err() || magic != MAGIC {
-            let first = next_message(&mut BufReader::new(file.reader()))?;
-            let schema = first.as_deref().map(message).transpose()?.and_then(|first| first.header_as_schema());
-            let schema = schema.ok_or_else(|| ArrowError::ParseError("the stream does not start with a schema".to_owned()))?;
-            return Ok((Self::Stream, fb_to_schema(schema)));
+            return Ok((Self::Stream, first_schema(BufReader::new(file.reader()))?));
         }
         let mut trailer = [0; 10];
         reader.seek(SeekFrom::End(-10))?;
@@ -135,17 +132,43 @@ fn rows_of(file: &OpenFile, block: &Block) -> Result<u64, ArrowError> {
 /// The end of a stream.
 const END: [u8; 8] = [0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0];
 
-struct Stream {
-    reader: BufReader<Reader>,
+fn first_schema(mut stream: impl Read) -> Result<Schema, ArrowError> {
+    let first = next_message(&mut stream)?;
+    let schema = first.as_deref().map(message).transpose()?.and_then(|first| first.header_as_schema());
+    schema.map(fb_to_schema).ok_or_else(|| ArrowError::ParseError("the stream does not start with a schema".to_owned()))
+}
+
+/// The schema of a stream in memory. `None` if it is invalid.
+pub(crate) fn stream_schema(bytes: &[u8]) -> Option<Schema> {
+    guarded("", "", || Ok(first_schema(bytes).ok())).ok()?
+}
+
+/// The batches of a stream in memory. `None` if it is invalid. It stops after the batch with which their size exceeds `limit`.
+pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> {
+    let read = || {
+        let (mut stream, mut batches, mut size) = (Stream::new(bytes), Vec::new(), 0_u64);
+        while size <= limit
+            && let Some(batch) = stream.next().ok()?
+        {
+            size = batch.columns().iter().map(crate::sql::total_size).fold(size, u64::saturating_add);
+            batches.push(batch);
+        }
+        Some(batches)
+    };
+    guarded("", "", || Ok(read())).ok()?
+}
+
+struct Stream<R = BufReader<Reader>> {
+    reader: R,
     decoder: StreamDecoder,
     /// The part of a message that is not decoded yet.
     rest: Buffer,
     has_ended: bool,
 }
 
-impl Stream {
-    fn new(reader: Reader) -> Self {
-        Self { reader: BufReader::new(reader), decoder: StreamDecoder::new(), rest: Buffer::default(), has_ended: false }
+impl<R: Read> Stream<R> {
+    fn new(reader: R) -> Self {
+        Self { reader, decoder: StreamDecoder::new(), rest: Buffer::default(), has_ended: false }
     }
 
     fn next(&mut self) -> Result<Option<RecordBatch>, ArrowError> {
@@ -199,7 +222,7 @@ impl IpcReader {
             Body::Stream => {
                 let stream = match &mut state.stream {
                     Some(stream) => stream,
-                    none => none.insert(Stream::new(file.file.open()?.reader())),
+                    none => none.insert(Stream::new(BufReader::new(file.file.open()?.reader()))),
                 };
                 let batch = stream.next().map_err(context())?;
                 Ok(batch.map(|batch| (batch.num_rows() as u64, batch)).map(|(rows, batch)| (Batch::Decoded(batch), rows)))

@@ -4,8 +4,10 @@ use super::{Fields, parts};
 use crate::error::EngineError;
 use crate::json;
 use crate::rows::{CellFailures, RawCell};
+use crate::source::cell::{Cell, Kind};
+use crate::source::column::{self, Cells};
 use crate::source::path_columns::Constant;
-use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options, nullif};
@@ -19,6 +21,8 @@ use std::sync::Arc;
 enum ColumnSource {
     /// A column, by its index in the batches of the file.
     Column(usize),
+    /// The same, if its texts are read like those of CSV.
+    Text(usize),
     /// A partition column.
     Constant(Constant),
     Nothing,
@@ -48,7 +52,13 @@ impl Layout {
         let origin = |(name, field): (&Option<String>, &Arc<Field>)| {
             let Some(name) = name else { return Ok(ColumnSource::Nothing) };
             if let Some(index) = find(name).and_then(|root| roots.binary_search(&root).ok()) {
-                return Ok(ColumnSource::Column(index));
+                let is_text = file.field_with_name(name).is_ok_and(|column| column.data_type().is_string());
+                let is_scalar = field.data_type().is_primitive() || *field.data_type() == DataType::Boolean;
+                return Ok(if fields.parses_texts && is_text && is_scalar {
+                    ColumnSource::Text(index)
+                } else {
+                    ColumnSource::Column(index)
+                });
             }
             constants
                 .get(name)
@@ -73,6 +83,7 @@ impl Layout {
         for (column, (origin, field)) in self.origins.iter().zip(self.schema.fields()).enumerate() {
             let (array, failed) = match origin {
                 ColumnSource::Column(index) => cast_exactly(read.column(*index), field.data_type())?,
+                ColumnSource::Text(index) => parse(read.column(*index), field.data_type())?,
                 ColumnSource::Constant(constant) => constant.repeat(rows)?,
                 ColumnSource::Nothing => (new_null_array(field.data_type(), rows), None),
             };
@@ -87,6 +98,22 @@ impl Layout {
 
 fn cast_error<E: std::fmt::Display>() -> impl FnOnce(E) -> EngineError {
     EngineError::engine("cannot cast a column to the type in the contract")
+}
+
+/// As [`cast_exactly`], for texts. A cast of Arrow would round them.
+fn parse(texts: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
+    let texts = cast_with_options(texts, &DataType::Utf8View, &CastOptions::default()).map_err(cast_error())?;
+    let mut data = Vec::new();
+    let mut cell = |text: &str| {
+        // No number or time is this long, and a cell has a maximum length.
+        let text = if text.len() > 1024 { "?" } else { text };
+        data.extend_from_slice(text.as_bytes());
+        Cell::new(Kind::Bare, data.len() - text.len(), data.len())
+    };
+    let cells: Vec<Cell> =
+        texts.as_string_view().iter().map(|text| text.filter(|text| !text.is_empty()).map_or(Cell::NULL, &mut cell)).collect();
+    let built = column::build(ty, &Cells { data: &data.into(), cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' })?;
+    Ok((built.array, built.failures))
 }
 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also returned.

@@ -25,6 +25,12 @@ pub(super) fn message(start: &[u8]) -> Result<Message<'_>, ArrowError> {
 pub(super) fn check_size(bytes: &[u8], body: usize) -> Result<(), ArrowError> {
     let message = message(bytes)?;
     let batch = message.header_as_record_batch().or_else(|| message.header_as_dictionary_batch()?.data());
+    // If buffers shared their bytes, these would be checked and copied many times.
+    let stored =
+        batch.iter().filter_map(|batch| batch.buffers()).flatten().map(|buffer| buffer.length().max(0)).fold(0_i64, i64::saturating_add);
+    if stored > bytes.len() as i64 {
+        return Err(ArrowError::IpcError("the buffers of a batch overlap".to_owned()));
+    }
     let Some(batch) = batch.filter(|batch| batch.compression().is_some()) else { return Ok(()) };
     // Each compressed buffer starts with its original length. It is -1 if the buffer is not compressed.
     let length = |buffer: &arrow::ipc::Buffer| {

@@ -11,7 +11,7 @@ mod parts;
 mod row_group;
 
 pub(crate) use delta::open as open_table;
-pub(super) use ipc::open as open_arrow;
+pub(crate) use ipc::{open as open_arrow, read_stream, stream_schema};
 pub(super) use parquet::open as open_parquet;
 
 use super::drift::{self, ColumnMatch, Drift};
@@ -50,7 +50,7 @@ pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMet
         return Ok(None);
     }
     let files = match spec.location.format {
-        Format::FixedWidth(_) | Format::Spreadsheet(_) => return Ok(None),
+        Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return Ok(None),
         _ if spec.location.is_shaped() => return Ok(None),
         Format::Parquet { .. } => connector::list_files(spec)?,
         Format::Delta => match delta::list_files(spec)? {
@@ -70,7 +70,7 @@ pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMet
 /// Matches the columns of all files of a source with the contract.
 struct Columns<'a> {
     spec: &'a SourceSpec<'a>,
-    has_several_files: bool,
+    files: usize,
     drift: Vec<Drift>,
     /// The name and the schema of the first file.
     first: Option<(Arc<str>, SchemaRef)>,
@@ -78,7 +78,7 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn new(spec: &'a SourceSpec<'a>, files: &[DataFile]) -> Self {
-        Self { spec, has_several_files: files.len() > 1, drift: Vec::new(), first: None }
+        Self { spec, files: files.len(), drift: Vec::new(), first: None }
     }
 
     /// Adds a file. Without a contract, all files must have the same columns. `None` if the scenario needs none of its rows.
@@ -89,7 +89,9 @@ impl<'a> Columns<'a> {
             None => columns,
         };
         let (fields, drift) = Fields::new(self.spec, &file.name, with_constants)?;
-        self.drift.extend(drift.into_iter().map(|drift| drift.in_file(self.has_several_files, &file.name)));
+        // The pages of a connector have the same name.
+        let is_named = self.files > 1 && self.spec.location.plugin_connector().is_none();
+        self.drift.extend(drift.into_iter().map(|drift| drift.in_file(is_named, &file.name)));
         let (name, expected) = self.first.get_or_insert_with(|| (Arc::clone(&file.name), Arc::clone(&fields.schema)));
         if *expected != fields.schema {
             return Err(self.spec.bad_input(&file.name, format!("has different columns than `{name}`")));
@@ -106,7 +108,12 @@ impl<'a> Columns<'a> {
     /// # Errors
     /// When the contract does not allow the drift.
     fn finish(self) -> Result<(SchemaRef, Vec<Drift>), EngineError> {
-        let drift = drift::check(self.spec, self.drift)?;
+        let found = if matches!(self.spec.location.format, Format::Plugin(_)) {
+            drift::of_plugin(self.spec, self.drift, self.files)
+        } else {
+            self.drift
+        };
+        let drift = drift::check(self.spec, found)?;
         Ok((self.first.map_or_else(|| Arc::new(Schema::empty()), |(_, schema)| schema), drift))
     }
 }
@@ -116,12 +123,15 @@ impl<'a> Columns<'a> {
 struct Fields {
     schema: SchemaRef,
     columns: Vec<Option<String>>,
+    /// Whether a column with texts can fill a field of any type. What plugins read often has no types, or only numbers.
+    parses_texts: bool,
 }
 
 impl Fields {
     /// Matches the columns of a file or table with the contract. Without a contract, uses all columns.
     fn new(spec: &SourceSpec<'_>, shown: &str, source: &Schema) -> Result<(Self, Vec<Drift>), EngineError> {
         let bad = |message: String| spec.bad_input(shown, message);
+        let parses_texts = matches!(spec.location.format, Format::Plugin(_));
         let mut seen = FxHashSet::default();
         if let Some(duplicate) = source.fields().iter().find(|field| !seen.insert(field.name())) {
             return Err(bad(format!("has the column `{}` twice", duplicate.name())));
@@ -134,7 +144,7 @@ impl Fields {
             };
             let fields = source.fields().iter().map(field).collect::<Result<Vec<_>, EngineError>>()?;
             let columns = fields.iter().map(|field| Some(field.name().clone())).collect();
-            return Ok((Self { schema: Arc::new(Schema::new(fields)), columns }, Vec::new()));
+            return Ok((Self { schema: Arc::new(Schema::new(fields)), columns, parses_texts }, Vec::new()));
         };
         let names: Vec<String> = source.fields().iter().map(|field| field.name().clone()).collect();
         let matched = ColumnMatch::by_name(contract, &names);
@@ -148,7 +158,9 @@ impl Fields {
             let stored = crate::json::stored(schema.field(index));
             let wanted = stored.data_type();
             // A contract must be able to read what it has written. A cell that does not fit is quarantined.
-            if substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type()) {
+            let is_loose = |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
+            let is_untyped = parses_texts && from_arrow(column.data_type()).is_some_and(is_loose);
+            if !is_untyped && substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type()) {
                 drift.extend(retyped(contract, index, column));
             }
             if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
@@ -163,7 +175,7 @@ impl Fields {
                 *slot = Some(column.name().clone());
             }
         }
-        Ok((Self { schema, columns }, drift))
+        Ok((Self { schema, columns, parses_texts }, drift))
     }
 }
 

@@ -46,6 +46,10 @@ pub(crate) fn type_message(ast: &ast::Expr, type_of: &dyn Fn(&ast::Expr) -> Opti
                 _ => None,
             });
             let types: Option<Vec<String>> = types.collect();
+            if let (Some(step), Some([rows, parameters @ ..])) = (function.name.to_string().strip_prefix('_'), types.as_deref()) {
+                let columns = rows.strip_prefix("list<struct<").and_then(|rows| rows.strip_suffix(">>")).unwrap_or(rows);
+                return Some(format!("the step `{step}` cannot be called with the columns ({columns}) and ({})", parameters.join(", ")));
+            }
             Some(format!("`{}` cannot be called with ({})", function.name.to_string().to_lowercase(), types?.join(", ")))
         }
         _ => None,

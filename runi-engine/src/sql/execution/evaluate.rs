@@ -1,6 +1,8 @@
 //! Compiles expressions and evaluates them on batches.
 
 use crate::error::EngineError;
+use crate::plugin::PluginCalls;
+use crate::plugin::function::is_of_plugin;
 use crate::sql::check::expr::plan_expr;
 use crate::sql::engine::DataFusionEngine;
 use crate::sql::errors::clean;
@@ -17,12 +19,14 @@ use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use arrow::error::ArrowError;
 use chrono::{DateTime, Utc};
 use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::sql::sqlparser::ast;
+use runi_plugin::{PluginError, Problem};
 use std::sync::Arc;
 
 /// The start of the run. `now()` and similar functions always return this time.
@@ -55,6 +59,18 @@ impl Evaluation {
         options.extensions.insert(sizes);
         Self { clock, options: Arc::new(options) }
     }
+
+    /// Lets expressions call plugins.
+    pub(crate) fn with_plugins(mut self, plugins: PluginCalls) -> Self {
+        Arc::make_mut(&mut self.options).extensions.insert(plugins);
+        self
+    }
+
+    /// # Errors
+    /// The first failure of a plugin.
+    pub(crate) fn check_plugins(&self) -> Result<(), EngineError> {
+        PluginCalls::in_config(&self.options).map_or(Ok(()), PluginCalls::check)
+    }
 }
 
 impl From<RunClock> for Evaluation {
@@ -71,6 +87,7 @@ pub struct CompiledExpr {
     physical: Arc<dyn PhysicalExpr>,
     data_type: ArrowType,
     fallible: bool,
+    calls_plugin: bool,
     size_limits: SizeLimits,
 }
 
@@ -107,11 +124,12 @@ pub(crate) fn compile(
     // that was checked.
     let expr = expr.cast_to(&data_type, &df_schema).map_err(failed)?;
     let fallible = can_fail(&expr, &df_schema);
+    let calls_plugin = expr.exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_of_plugin(&call.func)))).map_err(failed)?;
     let expr = if fallible { guard(expr, &df_schema).map_err(failed)? } else { expr };
     let mut props = ExecutionProps::new().with_query_execution_start_time(clock.0);
     props.config_options = Some(Arc::clone(options));
     let physical = create_physical_expr(&expr, &df_schema, &props, &PhysicalPlanningContext::default()).map_err(failed)?;
-    Ok(CompiledExpr { sql: Arc::from(sql), physical, data_type, fallible, size_limits: SizeLimits::in_config(options) })
+    Ok(CompiledExpr { sql: Arc::from(sql), physical, data_type, fallible, calls_plugin, size_limits: SizeLimits::in_config(options) })
 }
 
 impl CompiledExpr {
@@ -131,6 +149,10 @@ impl CompiledExpr {
         self.fallible
     }
 
+    pub(crate) fn calls_plugin(&self) -> bool {
+        self.calls_plugin
+    }
+
     pub(crate) fn size_limits(&self) -> SizeLimits {
         self.size_limits
     }
@@ -139,7 +161,7 @@ impl CompiledExpr {
     ///
     /// # Errors
     /// When a cast fails, or at an overflow or a division by zero, in any row of the batch. The message contains no values, because they
-    /// may be sensitive.
+    /// may be sensitive. [`EngineError::Plugin`] is not the fault of a row.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, EngineError> {
         let values = self.physical.evaluate(batch).and_then(|values| values.into_array(batch.num_rows()));
         values.map_err(|error| self.failed(&error))
@@ -161,8 +183,15 @@ impl CompiledExpr {
     }
 
     fn failed(&self, error: &DataFusionError) -> EngineError {
-        EngineError::Engine { context: format!("cannot evaluate `{}`", self.sql), message: evaluation_message(error) }
+        match plugin_error(error) {
+            Some(error) if !matches!(error.problem, Problem::Refused { .. }) => error.clone().into(),
+            _ => EngineError::Engine { context: format!("cannot evaluate `{}`", self.sql), message: evaluation_message(error) },
+        }
     }
+}
+
+pub(crate) fn plugin_error(error: &DataFusionError) -> Option<&PluginError> {
+    if let DataFusionError::External(error) = error.find_root() { error.downcast_ref() } else { None }
 }
 
 /// Describes an error without the value that caused it, because it may be sensitive.
@@ -182,7 +211,9 @@ pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
             }
             other => function_message(&other.to_string()),
         },
-        DataFusionError::External(error) if error.is::<TooLarge>() || error.is::<LocalTimeError>() || error.is::<JsonError>() => {
+        DataFusionError::External(error)
+            if error.is::<TooLarge>() || error.is::<LocalTimeError>() || error.is::<JsonError>() || error.is::<PluginError>() =>
+        {
             error.to_string()
         }
         DataFusionError::Execution(message) | DataFusionError::Plan(message) => function_message(message),

@@ -1,11 +1,12 @@
 //! Runs `select`s: each run has one session, with its clock and its limits.
 
-use super::evaluate::{RunClock, evaluation_message};
+use super::evaluate::{Evaluation, RunClock, evaluation_message, plugin_error};
 use super::guarded_plan::{GuardingPlanner, guarded};
 use super::joins::physical_rules;
 use super::pool::RunPool;
 use super::spills::SealedSpills;
 use crate::error::EngineError;
+use crate::plugin::PluginCalls;
 use crate::sql::check::query::plan_query;
 use crate::sql::engine::DataFusionEngine;
 use crate::sql::errors::{cannot_plan, clean};
@@ -13,7 +14,6 @@ use crate::sql::functions::checked::CheckArithmetic;
 use crate::sql::functions::durations::cast_to;
 use crate::sql::functions::size_limits::SizeLimits;
 use crate::sql::parser::nesting::with_stack;
-use crate::sql::parser::text::SqlText;
 use crate::sql::planner::View;
 use crate::sql::rewrite::guarded_joins::logical_rules;
 use crate::sql::rewrite::literals::FoldLiterals;
@@ -70,11 +70,14 @@ impl QuerySession {
     /// # Errors
     /// When the spill directory cannot be used.
     pub fn new(clock: RunClock, options: &SessionOptions) -> Result<Self, EngineError> {
-        Self::with_sizes(clock, options, options.memory_limit.map_or_else(SizeLimits::default, SizeLimits::for_memory))
+        Self::for_run(
+            &Evaluation::with_sizes(clock, options.memory_limit.map_or_else(SizeLimits::default, SizeLimits::for_memory)),
+            options,
+        )
     }
 
-    /// The same with sizes of values that do not follow from the memory limit.
-    pub(crate) fn with_sizes(clock: RunClock, options: &SessionOptions, sizes: SizeLimits) -> Result<Self, EngineError> {
+    /// The same with the clock, the sizes of values and the plugins that the expressions of a run have.
+    pub(crate) fn for_run(evaluation: &Evaluation, options: &SessionOptions) -> Result<Self, EngineError> {
         let mut config = SessionConfig::new().with_batch_size(options.batch_size.max(1)).with_create_default_catalog_and_schema(false);
         if options.target_partitions > 0 {
             config = config.with_target_partitions(options.target_partitions);
@@ -92,13 +95,16 @@ impl QuerySession {
         let spills = SealedSpills(options.spill_directory.clone().unwrap_or_else(std::env::temp_dir));
         let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
         let mut runtime = RuntimeEnvBuilder::new().with_disk_manager_builder(disk);
-        config.options_mut().extensions.insert(sizes);
+        config.options_mut().extensions.insert(SizeLimits::in_config(&evaluation.options));
+        if let Some(plugins) = PluginCalls::in_config(&evaluation.options) {
+            config.options_mut().extensions.insert(plugins.clone());
+        }
         if let Some(limit) = options.memory_limit {
             runtime = runtime.with_memory_pool(Arc::new(RunPool::new(limit)));
         }
         let runtime = runtime.build_arc().map_err(EngineError::engine("cannot prepare the query engine"))?;
         // This is the only way for functions to read the session options.
-        let mut props = ExecutionProps::new().with_query_execution_start_time(clock.0);
+        let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
         props.config_options = Some(Arc::clone(config.options()));
         let state = SessionStateBuilder::new()
             .with_config(config)
@@ -148,11 +154,10 @@ impl QuerySession {
     /// # Errors
     /// When the SQL is invalid for these tables.
     pub fn plan(&self, sql: &str, bindings: &Bindings, views: &[(String, Arc<dyn TableProvider>)]) -> Result<DataFrame, EngineError> {
-        let engine = DataFusionEngine::shared();
         let views: Vec<View> = views.iter().map(|(name, table)| (name.clone(), provider_as_source(Arc::clone(table)))).collect();
-        let text = SqlText::new(sql, bindings).map_err(|errors| cannot_plan(sql, &errors))?;
+        let plan = DataFusionEngine::shared().with_text(sql, bindings, |engine, text| plan_query(engine, text, &views));
+        let plan = plan.map_err(|errors| cannot_plan(sql, &errors))?;
         with_stack(|| {
-            let plan = plan_query(engine, &text, &views).map_err(|errors| cannot_plan(sql, &errors))?;
             let plan = with_canonical_layout(plan).map_err(EngineError::engine(format!("cannot plan `{sql}`")))?;
             Ok(DataFrame::new(self.state.clone(), plan))
         })
@@ -161,6 +166,9 @@ impl QuerySession {
     /// Converts an error of an execution. The message contains no values, because they may be sensitive.
     #[must_use]
     pub fn failure(stage: &str, error: &DataFusionError) -> EngineError {
+        if let Some(error) = plugin_error(error) {
+            return error.clone().into();
+        }
         let stage = stage.to_owned();
         match error.find_root() {
             // This message contains operators and sizes, but no values.

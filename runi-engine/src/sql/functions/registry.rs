@@ -12,6 +12,7 @@ use super::json::{self, JsonOperators};
 use super::list_items::changing_all_items;
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
+use crate::plugin::function as plugin;
 use crate::sql::aggregates::collected::collecting_aggregates;
 use crate::sql::aggregates::corrected::corrected;
 use crate::sql::aggregates::sums::exact_aggregates;
@@ -26,6 +27,7 @@ use datafusion::logical_expr::{
     Volatility, WindowUDF,
 };
 use runi_model::diagnostics::similar_names;
+use runi_model::ir::PluginFunction;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
@@ -157,7 +159,7 @@ pub(crate) fn reads_clock(name: &str) -> bool {
 }
 
 /// All functions by their names and aliases, in lower case.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Functions {
     pub(crate) scalar: FxHashMap<String, Arc<ScalarUDF>>,
     pub(crate) higher_order: FxHashMap<String, Arc<HigherOrderUDF>>,
@@ -195,6 +197,13 @@ impl Default for Functions {
 }
 
 impl Functions {
+    /// Adds a function or a step of a plugin. Returns false if its name is taken, because the analyses know functions by their names.
+    pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
+        let name = &function.name;
+        let is_free = !(self.contains(name) || never_fails(name) || reads_clock(name) || name == UNNEST);
+        is_free && self.scalar.insert(plugin::sql_name(function), plugin::udf(function)).is_none()
+    }
+
     /// `name` must be in lower case.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.scalar.contains_key(name)
@@ -214,7 +223,7 @@ impl Functions {
 
     /// At most five similar names, most similar first. With `row`, only functions that are allowed in row expressions.
     pub(crate) fn similar(&self, name: &str, row: bool) -> Vec<String> {
-        let mut names: Vec<&String> = self.scalar.keys().chain(self.higher_order.keys()).collect();
+        let mut names: Vec<&String> = self.scalar.keys().filter(|name| !name.starts_with('_')).chain(self.higher_order.keys()).collect();
         if !row {
             names.extend(self.aggregate.keys().chain(self.window.keys()));
         }

@@ -10,7 +10,7 @@ pub(super) fn parameter_tokens(name: &str, bindings: &Bindings) -> Result<Vec<To
     match bindings.iter().find(|(bound, _)| bound == name) {
         Some((_, Binding::Column(name) | Binding::Table(name))) => Ok(vec![Token::make_word(name, Some('"'))]),
         Some((_, Binding::Value { ty, text })) => value_tokens(ty, text.as_deref()),
-        None => Err(Box::new(SqlError {
+        Some((_, Binding::Function(_))) | None => Err(Box::new(SqlError {
             kind: SqlErrorKind::UnknownParameter { name: name.to_owned() },
             message: format!("unknown parameter `${name}`"),
             range: None,

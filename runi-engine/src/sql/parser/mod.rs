@@ -9,6 +9,7 @@ pub(super) mod misread;
 pub(super) mod named_windows;
 pub(super) mod nesting;
 pub(super) mod outer_columns;
+mod plugin_steps;
 pub(super) mod repeated_names;
 pub(super) mod standard_forms;
 pub(super) mod text;

@@ -55,6 +55,7 @@ impl<'a> SqlText<'a> {
                 Err(error) => errors.push(SqlError { range: Some(range(text, token.span)), ..*error }),
             }
         }
+        errors.extend(super::plugin_steps::expand(&mut bound, bindings, |span| range(text, span)).err().map(|error| *error));
         plain_functions(&mut bound);
         if errors.is_empty() { Ok(Self { text, tokens: bound }) } else { Err(errors) }
     }

@@ -7,7 +7,6 @@ use crate::sql::check::query::coerce_types;
 use crate::sql::engine::DataFusionEngine;
 use crate::sql::errors::clean;
 use crate::sql::parser::nesting::with_stack;
-use crate::sql::parser::text::SqlText;
 use crate::sql::rewrite::guarded::can_fail;
 use crate::sql::rewrite::small_groups::leave_out;
 use crate::sql::types::{canonical_layout, from_arrow, to_typed_schema};
@@ -33,7 +32,9 @@ type Converted<T> = Result<T, String>;
 /// # Errors
 /// A phrase that names the part which the tree cannot hold.
 pub fn resolve_expr(sql: &str, input: &Schema, bindings: &Bindings) -> Converted<Scalar> {
-    with_stack(|| resolve_ast(SqlText::new(sql, bindings).and_then(|text| text.parse_expr()).map_err(invalid)?, input))
+    DataFusionEngine::shared()
+        .with_text(sql, bindings, |engine, text| Ok(resolve_ast(engine, text.parse_expr()?, input)))
+        .map_err(invalid)?
 }
 
 /// Resolves an assertion. Its columns are the returned row counts, such as `("valid", "trades")`.
@@ -44,7 +45,7 @@ pub fn resolve_assertion(sql: &str) -> Converted<(Scalar, Vec<(String, String)>)
     with_stack(|| {
         let (ast, counts) = with_count_columns(sql).map_err(invalid)?;
         let column = |index: usize| Column { name: index.to_string(), ty: DataType::Int64, nullable: false };
-        Ok((resolve_ast(ast, &Schema { columns: (0..counts.len()).map(column).collect() })?, counts))
+        Ok((resolve_ast(DataFusionEngine::shared(), ast, &Schema { columns: (0..counts.len()).map(column).collect() })?, counts))
     })
 }
 
@@ -64,9 +65,9 @@ pub fn resolve_query(query: &QueryNode, views: &[(String, Schema)]) -> Converted
     })
 }
 
-fn resolve_ast(ast: ast::Expr, input: &Schema) -> Converted<Scalar> {
+fn resolve_ast(engine: &DataFusionEngine, ast: ast::Expr, input: &Schema) -> Converted<Scalar> {
     let schema = DFSchema::try_from(to_typed_schema(input)).map_err(failed)?;
-    let expr = plan_expr(DataFusionEngine::shared(), ast, &schema).map_err(failed)?;
+    let expr = plan_expr(engine, ast, &schema).map_err(failed)?;
     Scope { schema: &schema, outer: None, min_group: None }.scalar(&expr)
 }
 

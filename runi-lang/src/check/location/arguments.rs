@@ -81,10 +81,14 @@ impl Arguments<'_, '_> {
             POSTGRES => self.database_table(),
             "mysql" | "sqlite" | "duckdb" | "snowflake" => self.table_of(System::parse(&ty.text)?),
             other => {
+                if let Some((plugin, declared)) = self.plugin_type() {
+                    return self.of_plugin(plugin, declared, ty);
+                }
                 if ConnectorType::find(other).is_some() {
                     self.report_unavailable(ty.place, other);
                 } else {
-                    self.ctx.emit(unknown_connector(ty.place, other));
+                    let of_plugins = self.ctx.lookup.environment().plugins.iter().flat_map(|plugin| plugin.types.keys().cloned());
+                    self.ctx.emit(unknown_connector(ty.place, other, of_plugins));
                     self.is_valid = false;
                 }
                 None
@@ -337,6 +341,9 @@ impl Arguments<'_, '_> {
         if self.values.get("type").is_some_and(|ty| ty.text == runi_model::ir::KAFKA) {
             return self.topic_mode();
         }
+        if let Some((_, declared)) = self.plugin_type() {
+            return if declared.is_connector { Mode::Append } else { Mode::Overwrite };
+        }
         let value = self.values.get("mode").cloned();
         let known = value.as_ref().map(|value| Mode::ALL.iter().find(|(name, _)| *name == value.text).map(|(_, mode)| *mode));
         let mode = match (known, value) {
@@ -417,6 +424,9 @@ impl Arguments<'_, '_> {
         }
         known.extend(ConnectorType::find(&ty).into_iter().flat_map(|ty| ty.arguments).map(|(name, _)| name));
         known.extend(super::shapes::names(self.kind, &ty));
+        if let Some((_, declared)) = self.plugin_type() {
+            known.extend(declared.options.iter().chain(&declared.secrets).map(String::as_str).chain(["path"]));
+        }
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
         let unknown: Vec<(String, Place)> = self
             .values

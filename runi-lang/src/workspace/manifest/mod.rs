@@ -1,9 +1,10 @@
-//! `Runi.toml`: the name of the workspace, its paths, environments, lint levels and packages.
+//! `Runi.toml`: the name of the workspace, its paths, environments, lint levels, packages and plugins.
 
 mod brokers;
 mod compatibility;
 mod connections;
 mod packages;
+mod plugins;
 mod read;
 mod stores;
 mod trust;
@@ -11,11 +12,13 @@ mod variables;
 
 pub use connections::Connection;
 pub use packages::{PACKAGES, PackageSource, is_package_name};
+pub use plugins::{PLUGINS, PluginSettings};
 pub use read::{Reading, is_secret_reference, read};
 pub(super) use read::{read_inference, read_keys};
 pub use trust::{Identity, KeyOwner, Policy, Purpose, Requirement, Sigstore, TrustedKey};
 pub use variables::{Variable, Variables};
 
+use super::plugin::Installed;
 use super::processing::Processing;
 use runi_model::compatibility::CompatibilitySettings;
 use runi_model::diagnostic::{Diagnostic, Place, Severity};
@@ -61,6 +64,8 @@ pub struct Manifest {
     /// What only people know about the processing of personal data.
     pub processing: Processing,
     pub packages: BTreeMap<String, PackageSource>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub plugins: BTreeMap<String, PluginSettings>,
     /// The keys and identities that may sign artifacts, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<String, TrustedKey>,
@@ -94,6 +99,7 @@ impl Default for Manifest {
             denies_inference: false,
             processing: Processing::default(),
             packages: BTreeMap::new(),
+            plugins: BTreeMap::new(),
             keys: BTreeMap::new(),
             policy: Policy::default(),
             sigstore: Sigstore::default(),
@@ -149,6 +155,9 @@ pub struct Environment {
     pub mask_key: String,
     /// The reference of the secret that is the key for `encrypt`.
     pub encryption_key: String,
+    /// The plugins of the workspace. Only [`Workspace::environment`](super::Workspace::environment) has them, because it has read their files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plugins: Vec<Installed>,
 }
 
 /// Arguments that replace those of a tag, or are added to them.
@@ -193,6 +202,7 @@ impl Environment {
             secrets: BTreeMap::new(),
             mask_key: DEFAULT_MASK_KEY.to_owned(),
             encryption_key: DEFAULT_ENCRYPTION_KEY.to_owned(),
+            plugins: Vec::new(),
         }
     }
 

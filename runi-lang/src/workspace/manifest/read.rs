@@ -34,8 +34,21 @@ pub fn read(path: &str, text: &str) -> Reading {
     let mut manifest = Manifest::default();
     let mut rebinds = BTreeMap::new();
     let root = reader.parse(text);
-    let tables =
-        ["workspace", "paths", "vars", "env", "lints", "packages", "privacy", "compatibility", "keys", "policy", "sigstore", "publish"];
+    let tables = [
+        "workspace",
+        "paths",
+        "vars",
+        "env",
+        "lints",
+        "packages",
+        "plugins",
+        "privacy",
+        "compatibility",
+        "keys",
+        "policy",
+        "sigstore",
+        "publish",
+    ];
     reader.only(&root, "the manifest", &tables);
     read_workspace(&mut reader, &root, &mut manifest);
     read_paths(&mut reader, &root, &mut manifest);
@@ -44,6 +57,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     manifest.denies_inference = read_inference(&mut reader, &root);
     manifest.processing = Processing::read(&mut reader, &root);
     manifest.packages = packages::read(&mut reader, &root);
+    manifest.plugins = super::plugins::read(&mut reader, &root);
     manifest.compatibility = super::compatibility::read(&mut reader, &root);
     manifest.keys = trust::read_keys(&mut reader, &root);
     manifest.policy = trust::read_policy(&mut reader, &root);

@@ -1,0 +1,100 @@
+//! `runi plugin`: creates a plugin from a template.
+
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::files;
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::{Args, Subcommand, ValueEnum};
+use runi_diff::edit::with_plugin;
+use runi_lang::workspace::manifest::{PLUGINS, is_package_name};
+use runi_lang::workspace::plugin;
+use runi_plugin::{ALLOW_PLUGINS, WIT};
+
+macro_rules! template {
+    ($path:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../runi-plugin/template/", $path))
+    };
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PluginCommand {
+    /// Create a plugin with a function, a step, a format and a connector
+    New(NewArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  runi plugin new text\n  runi plugin new geo --language rust")]
+pub(crate) struct NewArgs {
+    /// Name of the plugin, and of its directory in `plugins`
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Language of its code
+    #[arg(long, value_enum, default_value_t = Language::Python)]
+    language: Language,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Language {
+    /// A program, which you have to allow
+    Python,
+    /// A WebAssembly component, which also runs in a cluster
+    Rust,
+}
+
+impl Language {
+    /// The lines of `Plugin.toml` that say how the plugin runs, and its other files.
+    fn files(self) -> (&'static str, &'static [(&'static str, &'static str)]) {
+        match self {
+            Self::Python => (
+                "command = [\"python3\", \"main.py\"]\n# The program runs in a copy of these files.\nfiles = [\"main.py\", \"runi_plugin.py\"]",
+                &[("main.py", template!("python/main.py")), ("runi_plugin.py", template!("python/runi_plugin.py"))],
+            ),
+            Self::Rust => (
+                "component = \"plugin.wasm\"",
+                &[
+                    (".gitignore", "target/\n"),
+                    ("Cargo.toml", template!("rust/manifest.toml")),
+                    ("build.sh", template!("rust/build.sh")),
+                    ("plugin.wit", WIT),
+                    ("src/lib.rs", template!("rust/src/lib.rs")),
+                    ("src/runi.rs", template!("rust/src/runi.rs")),
+                ],
+            ),
+        }
+    }
+}
+
+impl PluginCommand {
+    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        let Self::New(NewArgs { name, language }) = self;
+        if !is_package_name(name) {
+            return Err(
+                CommandError::usage(format!("`{name}` is not a name for a plugin")).hint("use lower-case letters, digits, `-` and `_`")
+            );
+        }
+        let (root, manifest) = (workspace::root(global)?, workspace::open(global)?.manifest().clone());
+        let features = manifest.features.iter().find(|path| !path.ends_with(".dsl")).map_or("features", String::as_str);
+        let (directory, feature) =
+            (format!("{PLUGINS}/{name}"), format!("{}/{name}.dsl", if features.is_empty() { "." } else { features }));
+        let declared = manifest.plugins.contains_key(name).then(|| format!("[plugins.{name}]"));
+        if let Some(taken) = declared.as_ref().or_else(|| [&directory, &feature].into_iter().find(|path| root.join(path).exists())) {
+            return Err(CommandError::usage(format!("`{taken}` exists already")).hint("choose another name"));
+        }
+        let (program, code) = language.files();
+        let mut new: Vec<(String, String)> = code.iter().map(|(path, text)| (format!("{directory}/{path}"), (*text).to_owned())).collect();
+        new.push((format!("{directory}/{}", plugin::FILE), template!("Plugin.toml").replace("PROGRAM", program)));
+        new.push((feature.clone(), template!("feature.dsl").replace("NAME", name)));
+        let write = |(path, text): &(String, String)| {
+            files::write(&runi_state::path_without_links(&root, path).map_err(CommandError::io("use", path))?, text)
+        };
+        files::change_manifest(&root, |text| with_plugin(text, name), || new.iter().try_for_each(write))?;
+        shell.status(Tone::Good, "Created", &format!("the plugin `{name}` in `{directory}`, and steps with examples in `{feature}`"));
+        let first = match language {
+            Language::Python => format!("pip install pyarrow && export {ALLOW_PLUGINS}={name}"),
+            Language::Rust => format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh"),
+        };
+        shell.status(Tone::Note, "Next", &format!("{first} && runi test"));
+        Ok(Exit::Ok)
+    }
+}

@@ -1,0 +1,245 @@
+//! The connectors of plugins.
+//!
+//! A source asks for one page after the other. A sink stages its rows, and passes them on in batches when the run publishes. If this is
+//! interrupted, the next run passes all of them on again, with the same names of batches.
+
+use super::rows::{encode, wrong};
+use super::source::{Pages, check_reads};
+use crate::connector::{Connector, Sink, staged};
+use crate::error::EngineError;
+use crate::lock;
+use crate::run::{SecretOrigin, SecretOrigins, password};
+use crate::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
+use crate::source::{OpenSource, ReadOptions, SourceSpec};
+use arrow::array::RecordBatch;
+use arrow::ipc::reader::FileReader;
+use runi_model::ir::{Format, Location, Plugin, PluginType};
+use runi_plugin::{Call, Host, PluginError};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+
+/// The maximum number of rows in one call of a sink.
+const BATCH_ROWS: usize = 8192;
+
+/// The connectors of the plugins of a workspace.
+pub struct Plugins {
+    plugins: Vec<Arc<Plugin>>,
+    origin: Box<FindSecret>,
+    root: PathBuf,
+    /// The sources that are open. A run may open one twice, and must get the same rows.
+    open: Mutex<Vec<(Location, Weak<Pages>)>>,
+}
+
+type FindSecret = dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync;
+
+impl fmt::Debug for Plugins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plugins").field("plugins", &self.plugins).finish_non_exhaustive()
+    }
+}
+
+/// A connector with its options and secrets.
+struct Connection<'a> {
+    used: &'a PluginType,
+    host: Host,
+    options: Vec<(String, String)>,
+}
+
+impl Connection<'_> {
+    fn options_with(&self, name: &str, value: Option<&String>) -> Vec<(String, String)> {
+        self.options.iter().cloned().chain(value.map(|value| (name.to_owned(), value.clone()))).collect()
+    }
+
+    /// A plugin may quote a request in its error.
+    fn without_secrets(&self, error: PluginError) -> PluginError {
+        self.options.iter().filter(|(name, _)| self.used.secrets.contains_key(name)).fold(error, |error, (_, secret)| error.without(secret))
+    }
+}
+
+impl Plugins {
+    /// `origin` tells where a secret comes from, by its reference. `root` is the workspace.
+    #[must_use]
+    pub fn new(plugins: Vec<Arc<Plugin>>, root: PathBuf, origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static) -> Self {
+        Self { plugins, origin: Box::new(origin), root, open: Mutex::default() }
+    }
+
+    /// The code and the hosts are always those of the workspace. So a plugin that was corrected completes the publish at which it has failed.
+    fn connect<'a>(&self, location: &'a Location) -> Result<Connection<'a>, EngineError> {
+        let missing = || EngineError::NoConnector { path: location.path.clone() };
+        let used = location.plugin_connector().ok_or_else(missing)?;
+        let plugin = self.plugins.iter().find(|plugin| plugin.name == used.plugin.name).ok_or_else(missing)?;
+        let mut more = vec![("path".to_owned(), location.path.splitn(4, '/').last().unwrap_or_default().to_owned())];
+        for (name, reference) in &used.secrets {
+            let origins: SecretOrigins = (self.origin)(reference).map(|origin| (reference.clone(), origin)).into_iter().collect();
+            more.push((name.clone(), String::from_utf8_lossy(&password(reference, &origins, &self.root)?).into_owned()));
+        }
+        Ok(Connection { used, host: Host::new(Arc::clone(plugin)), options: super::options(used, more) })
+    }
+
+    fn fetch(&self, spec: &SourceSpec<'_>, interrupt: &AtomicBool) -> Result<Pages, EngineError> {
+        let (connection, path) = (self.connect(spec.location)?, &spec.location.path);
+        check_reads(spec, connection.used)?;
+        if path.contains('*') {
+            return Err(spec.bad_input(path, "stands for all intervals, but a connector reads one at a time"));
+        }
+        let (name, mut pages) = (format!("{}.read", connection.used.name), Pages::new()?);
+        let failed = |error| EngineError::Plugin {
+            reading: Some((spec.name.to_owned(), path.clone())),
+            error: Box::new(connection.without_secrets(error)),
+        };
+        let (mut cursor, mut seen) = (None, BTreeSet::new());
+        while !interrupt.load(Relaxed) {
+            let call = Call { name: &name, options: &connection.options_with("cursor", cursor.as_ref()), input: &[], is_connector: true };
+            let rows = match pages.add(&connection.host, connection.used, call, path) {
+                Err(EngineError::Plugin { error, .. }) => return Err(failed(*error)),
+                rows => rows?,
+            };
+            let Some(next) = rows.schema_ref().metadata().get("cursor").filter(|next| !next.is_empty()) else { return Ok(pages) };
+            if !seen.insert(*blake3::hash(next.as_bytes()).as_bytes()) {
+                return Err(failed(PluginError::new(
+                    &connection.used.plugin,
+                    &name,
+                    wrong("the same cursor twice, so it would never end"),
+                )));
+            }
+            cursor = Some(next.clone());
+        }
+        Err(EngineError::Interrupted)
+    }
+
+    fn deliver(&self, plan: &serde_json::Value) -> Result<Ending, EngineError> {
+        let plan = Plan::deserialize(plan).map_err(EngineError::engine("cannot read the plan of a publish"))?;
+        let unreadable = || EngineError::io("read", &plan.file);
+        // A journal stays while any of its outputs fails, and each run carries it out again.
+        let receipt = runi_state::path_without_links(&self.root, &plan.file).map_err(unreadable())?.with_extension("delivered");
+        if receipt.exists() {
+            return Ok(Ending::Published);
+        }
+        let Some(file) = staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())? else {
+            return Ok(Ending::refused("was not written: its staged rows are gone, or were changed"));
+        };
+        let connection = self.connect(&plan.location)?;
+        let (name, mut number) = (format!("{}.write", connection.used.name), 0);
+        let damaged = || EngineError::engine(format!("cannot read `{}`", plan.file));
+        for rows in FileReader::try_new_buffered(file, None).map_err(damaged())? {
+            let rows = rows.map_err(damaged())?;
+            for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
+                number += 1;
+                let input = encode(&rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start))).map_err(damaged())?;
+                let options = connection.options_with("batch", Some(&format!("{}-{number}", plan.batch)));
+                let sent = connection.host.call(Call { name: &name, options: &options, input: &input, is_connector: true });
+                sent.map_err(|error| connection.without_secrets(error))?;
+            }
+        }
+        if let Err(error) = File::create_new(&receipt) {
+            tracing::warn!(%error, "cannot note that rows were delivered");
+        }
+        Ok(Ending::Published)
+    }
+}
+
+impl Connector for Plugins {
+    fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
+        self.read_until(spec, options, &AtomicBool::new(false))
+    }
+
+    fn read_until(&self, spec: &SourceSpec<'_>, options: &ReadOptions, interrupt: &AtomicBool) -> Result<OpenSource, EngineError> {
+        let find = || lock(&self.open).iter().filter(|(location, _)| location == spec.location).find_map(|(_, pages)| pages.upgrade());
+        let pages = match find() {
+            Some(pages) => pages,
+            None => {
+                let fetched = Arc::new(self.fetch(spec, interrupt)?);
+                // If another run was faster, both use its rows, so that each finds the same ones again.
+                let mut open = lock(&self.open);
+                open.retain(|(_, pages)| pages.strong_count() > 0);
+                let other = open.iter().filter(|(location, _)| location == spec.location).find_map(|(_, pages)| pages.upgrade());
+                other.unwrap_or_else(|| {
+                    open.push((spec.location.clone(), Arc::downgrade(&fetched)));
+                    fetched
+                })
+            }
+        };
+        pages.open(spec, options, vec![(pages.as_input(&spec.location.path)?, None)])
+    }
+
+    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+        // After the decision of the run, a missing secret or program would block the output until somebody corrects it.
+        let connection = self.connect(spec.location)?;
+        connection.host.prepare()?;
+        let file = Location::new("", Format::Arrow);
+        let (writer, directory, file) = staged::create(&SinkSpec { location: &file, ..spec.clone() }, &self.root)?;
+        let plan = Plan { location: spec.location.clone(), file, digest: String::new(), batch: spec.run_id.to_owned() };
+        Ok(Box::new(PluginSink { writer, stage: Stage { sink: spec.name.to_owned(), again: spec.again, plan, directory } }))
+    }
+
+    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
+        plans.iter().map(|plan| self.deliver(plan)).collect()
+    }
+}
+
+/// All that a publish needs.
+#[derive(Debug, Serialize, Deserialize)]
+struct Plan {
+    location: Location,
+    /// The staged rows, relative to the workspace.
+    file: String,
+    digest: String,
+    /// What the names of the batches begin with.
+    batch: String,
+}
+
+#[derive(Debug)]
+struct PluginSink {
+    writer: FormatWriter,
+    stage: Stage,
+}
+
+/// Dropping it removes the staged rows, unless a publish journal needs them.
+#[derive(Debug)]
+struct Stage {
+    sink: String,
+    /// Whether the rows are meant to be new ones, even if an earlier run has delivered the same.
+    again: bool,
+    plan: Plan,
+    directory: TempDirectory,
+}
+
+impl Sink for PluginSink {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+        self.writer.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
+        let Self { writer, mut stage } = *self;
+        let published = Published { path: stage.plan.location.path.clone().into(), ..writer.finish()? };
+        stage.plan.digest.clone_from(&published.digest);
+        Ok(Box::new(StagedRows { published, stage }))
+    }
+}
+
+#[derive(Debug)]
+struct StagedRows {
+    published: Published,
+    stage: Stage,
+}
+
+impl StagedOutput for StagedRows {
+    fn published(&self) -> Published {
+        self.published.clone()
+    }
+
+    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Stage { sink, again, plan, .. } = &mut self.stage;
+        plan.batch = batch.delivery(sink, *again, &plan.batch, &plan.digest);
+        serde_json::to_value(&*plan).map_err(EngineError::engine("cannot plan a publish"))
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.stage.directory.keep(is_needed);
+    }
+}

@@ -1,0 +1,84 @@
+//! The arguments of a source or sink whose `type=` is a format or a connector of a plugin.
+
+use super::arguments::Arguments;
+use super::{Argument, EndpointKind};
+use crate::workspace::manifest::is_secret_reference;
+use crate::workspace::plugin::DeclaredType;
+use runi_model::diagnostics::workspace::literal_secret;
+use runi_model::ir::{Format, Location, PLUGIN, Plugin, PluginType};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The place that `path=` means for a connector.
+pub(super) fn address(connector: &str, path: &str) -> String {
+    format!("{PLUGIN}://{connector}/{path}")
+}
+
+impl<'a> Arguments<'_, 'a> {
+    /// What a plugin declares about `type=`.
+    pub(super) fn plugin_type(&self) -> Option<(&'a Arc<Plugin>, &'a DeclaredType)> {
+        let name = &self.values.get("type")?.text;
+        self.ctx.lookup.environment().plugins.iter().find_map(|installed| Some((&installed.plugin, installed.types.get(name)?)))
+    }
+
+    pub(super) fn of_plugin(&mut self, plugin: &Arc<Plugin>, declared: &DeclaredType, ty: Argument) -> Option<Location> {
+        let is_source = self.kind == EndpointKind::Source;
+        if !(if is_source { declared.reads } else { declared.writes }) {
+            let verb = if is_source { "read" } else { "write" };
+            let help = format!("use another type, or add this to the plugin and write `{verb} = true` in its `Plugin.toml`");
+            self.report(ty.place, format!("`{}` of the plugin `{}` cannot {verb}", ty.text, plugin.name), &help);
+            return None;
+        }
+        self.refuse_what_needs_more(declared, &ty);
+        let given = |names: &[String]| -> Vec<(String, Argument)> {
+            names.iter().filter_map(|name| Some((name.clone(), self.values.get(name)?.clone()))).collect()
+        };
+        let (options, secrets) = (given(&declared.options), given(&declared.secrets));
+        for (name, value) in secrets.iter().filter(|(_, value)| !is_secret_reference(&value.text)) {
+            self.ctx.emit(literal_secret(value.place.clone(), name));
+            self.is_valid = false;
+        }
+        let texts = |all: Vec<(String, Argument)>| all.into_iter().map(|(name, value)| (name, value.text)).collect::<BTreeMap<_, _>>();
+        let path = if declared.is_connector { address(&ty.text, &self.connector_path()?) } else { self.path()? };
+        let used = PluginType {
+            plugin: Arc::clone(plugin),
+            name: ty.text,
+            reads: declared.reads,
+            options: texts(options),
+            secrets: texts(secrets),
+        };
+        Some(Location::new(path, Format::Plugin(used)))
+    }
+
+    /// The path becomes part of a local one if an environment has a place of its own for outputs.
+    fn connector_path(&mut self) -> Option<String> {
+        let Some(path) = self.values.get("path").cloned() else {
+            self.report_missing("path", "name what the connector reads or writes, such as `path=\"customers\"`");
+            return None;
+        };
+        if path.text.split(['/', '\\']).any(|part| matches!(part, "" | "." | "..")) || path.text.contains(['*', '?']) {
+            let help = "write names with `/` between them, such as `v2/customers`, and everything else as an option of the connector";
+            self.report(path.place, format!("`{}` is not a valid path for a connector", path.text), help);
+            return None;
+        }
+        Some(path.text)
+    }
+
+    /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change rows later.
+    fn refuse_what_needs_more(&mut self, declared: &DeclaredType, ty: &Argument) {
+        let (names, help): (&[&str], _) = match self.kind {
+            EndpointKind::Source if declared.is_connector => {
+                (&["stream", "since"], "remove it; to read only a part, pass `${start}` of an interval in `path=` or in an option")
+            }
+            EndpointKind::Source => (&[], ""),
+            EndpointKind::Sink => (&["mode", "by", "delete", "partition", "on"], "remove it, or write `type=delta`"),
+        };
+        for (name, value) in names.iter().filter_map(|name| Some((name, self.values.get(*name)?.clone()))).collect::<Vec<_>>() {
+            self.report(value.place, format!("`{}` is from a plugin, and cannot have `{name}=`", ty.text), help);
+        }
+        if self.kind == EndpointKind::Sink && self.ctx.is_stream.get() {
+            let help = "write the rows to a table, and use the plugin in a scenario that reads it";
+            self.report(ty.place.clone(), format!("a stream cannot write to `{}`, which is from a plugin", ty.text), help);
+        }
+    }
+}

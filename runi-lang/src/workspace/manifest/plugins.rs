@@ -1,0 +1,80 @@
+//! `[plugins]`: which plugins the workspace uses, and what they may use.
+
+use super::is_package_name;
+use crate::workspace::herd::parse_bytes;
+use crate::workspace::plugin::is_plain_path;
+use crate::workspace::toml_reader::Reader;
+use runi_model::ir::PluginLimits;
+use runi_model::scalar::Duration;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use toml::de::{DeTable, DeValue};
+
+/// The default directory of the directories of plugins.
+pub const PLUGINS: &str = "plugins";
+
+/// A table `[plugins.NAME]`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PluginSettings {
+    /// The directory with its `Plugin.toml`.
+    pub path: String,
+    pub limits: PluginLimits,
+    /// See [`Plugin::hosts`](runi_model::ir::Plugin::hosts).
+    pub hosts: Vec<String>,
+}
+
+pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<String, PluginSettings> {
+    let mut plugins = BTreeMap::new();
+    for (key, value) in reader.table(root, "plugins").into_iter().flat_map(DeTable::iter) {
+        let name = key.get_ref().as_ref();
+        let Some(table) = reader.as_table(value, name) else { continue };
+        reader.only(table, "a plugin", &["path", "memory", "fuel", "timeout", "hosts"]);
+        if !is_package_name(name) {
+            reader.wrong(key, name, "a name that begins with a lower-case letter, and has only such letters, digits, `-` and `_`");
+            continue;
+        }
+        let path = match reader.string(table, "path") {
+            Some(path) if !is_plain_path(path.get_ref()) => {
+                reader.wrong(&path, "path", "a directory inside the workspace, such as `plugins/geo`");
+                continue;
+            }
+            path => path.map_or_else(|| format!("{PLUGINS}/{name}"), toml::Spanned::into_inner),
+        };
+        let mut hosts = Vec::new();
+        for host in reader.strings(table, "hosts").unwrap_or_default() {
+            let server = host.get_ref().strip_prefix("https://").or_else(|| host.get_ref().strip_prefix("http://")).unwrap_or_default();
+            if !server.is_empty() && server.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte)) {
+                hosts.push(host.into_inner());
+            } else {
+                reader.wrong(&host, "hosts", "a server without a path, such as `https://api.example.com`");
+            }
+        }
+        plugins.insert(name.to_owned(), PluginSettings { path, limits: limits(reader, table), hosts });
+    }
+    plugins
+}
+
+fn limits(reader: &mut Reader<'_>, table: &DeTable<'_>) -> PluginLimits {
+    let mut limits = PluginLimits::default();
+    if let Some(memory) = reader.string(table, "memory") {
+        match parse_bytes(memory.get_ref()).filter(|bytes| *bytes >= 1 << 20) {
+            Some(bytes) => limits.memory = bytes,
+            None => reader.wrong(&memory, "memory", "a size of at least 1 MiB, such as `\"1GiB\"`"),
+        }
+    }
+    if let Some(timeout) = reader.string(table, "timeout") {
+        match timeout.get_ref().parse::<Duration>().ok().filter(|time| (1..=86_400_000).contains(&time.ms)) {
+            Some(time) => limits.timeout = time,
+            None => reader.wrong(&timeout, "timeout", "a duration of at most a day, such as `\"90s\"`"),
+        }
+    }
+    if let Some(fuel) = table.get("fuel") {
+        let number =
+            if let DeValue::Integer(number) = fuel.get_ref() { u64::from_str_radix(number.as_str(), number.radix()).ok() } else { None };
+        match number.filter(|number| *number > 0) {
+            Some(number) => limits.fuel = number,
+            None => reader.wrong(fuel, "fuel", "a positive number, such as `5_000_000_000`"),
+        }
+    }
+    limits
+}

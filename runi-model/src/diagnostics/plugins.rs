@@ -1,0 +1,18 @@
+//! Problems of plugins. The compiler finds the first one, and a run the others.
+
+use crate::diagnostic::{Diagnostic, Place};
+
+codes! {
+    INVALID_PLUGIN = "E2301", "invalid-plugin", Error;
+    /// The user has not allowed the program of a plugin to start.
+    PLUGIN_NOT_ALLOWED = "E2302", "plugin-not-allowed", Error;
+    PLUGIN_FAILED = "E2303", "plugin-failed", Error;
+    PLUGIN_LIMIT = "E2304", "plugin-exceeds-limit", Error;
+    /// The result is not what the plugin declares.
+    PLUGIN_RESULT = "E2305", "wrong-result-of-plugin", Error;
+}
+
+#[must_use]
+pub fn invalid_plugin(place: Place, message: String, help: &str) -> Diagnostic {
+    Diagnostic::new(&INVALID_PLUGIN, place, message).with_help(help)
+}

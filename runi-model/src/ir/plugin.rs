@@ -1,0 +1,181 @@
+//! Plugins: code of users, which adds functions, steps, formats and connectors. See `docs/plugins.md`.
+
+use super::{Format, Location, NodeKind, Pipeline};
+use crate::scalar::Duration;
+use crate::sql::{Binding, Bindings};
+use crate::types::DataType;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// The scheme of the places that plugins reach: `plugin://CONNECTOR/PATH`.
+pub const PLUGIN: &str = "plugin";
+
+/// The code of a plugin, and what the workspace allows it to use.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Plugin {
+    /// Its name in `Runi.toml`.
+    pub name: String,
+    /// The hash of its files: `blake3:` and 64 hex digits.
+    pub digest: String,
+    pub program: Program,
+    pub limits: PluginLimits,
+    /// The servers that the connectors of a component can reach, such as `https://api.example.com`.
+    pub hosts: Vec<String>,
+    /// A plan has only their digest. [`Pipeline::plugins_mut`] lets its reader add them.
+    #[serde(skip)]
+    pub files: PluginFiles,
+}
+
+/// How a plugin runs.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Program {
+    /// The file with a WebAssembly component.
+    Component(String),
+    /// A program and its arguments.
+    Command(Vec<String>),
+}
+
+/// What one call of a plugin may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PluginLimits {
+    /// In bytes.
+    pub memory: u64,
+    /// For each MiB of input: the number of instructions, and also of nanoseconds on a processor.
+    pub fuel: u64,
+    pub timeout: Duration,
+}
+
+impl Default for PluginLimits {
+    /// The fuel ends an endless loop within a second.
+    fn default() -> Self {
+        Self { memory: 512 << 20, fuel: 750_000_000, timeout: Duration { ms: 60_000 } }
+    }
+}
+
+/// The contents of the files of a plugin, by their paths in its directory. [`Plugin::digest`] stands for them, so they are not compared.
+#[derive(Clone, Default)]
+pub struct PluginFiles(pub Arc<BTreeMap<String, Vec<u8>>>);
+
+impl PartialEq for PluginFiles {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for PluginFiles {}
+
+impl Hash for PluginFiles {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl fmt::Debug for PluginFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
+/// The names and types of columns or parameters.
+pub type Typed = Vec<(String, DataType)>;
+
+/// A function or a step of a plugin, as SQL calls it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PluginFunction {
+    pub plugin: Arc<Plugin>,
+    pub name: String,
+    /// Its parameters.
+    pub takes: Typed,
+    pub gives: Gives,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gives {
+    /// A function has one value for each row.
+    Value(DataType),
+    /// A step makes any number of rows from all rows of a view.
+    Rows { needs: Typed, columns: Typed },
+}
+
+impl PluginFunction {
+    /// How to call it, such as `initials(name string)`.
+    #[must_use]
+    pub fn usage(&self) -> String {
+        let listed = |typed: &Typed| typed.iter().map(|(name, ty)| format!("{name} {ty}")).collect::<Vec<_>>();
+        let view = if let Gives::Rows { needs, .. } = &self.gives {
+            vec![format!("VIEW with ({})", listed(needs).join(", "))]
+        } else {
+            Vec::new()
+        };
+        format!("{}({})", self.name, [view, listed(&self.takes)].concat().join(", "))
+    }
+}
+
+/// A format or a connector of a plugin, as a source or a sink uses it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PluginType {
+    pub plugin: Arc<Plugin>,
+    /// The value of `type=`.
+    pub name: String,
+    /// Whether the plugin can read what a sink has written.
+    pub reads: bool,
+    pub options: BTreeMap<String, String>,
+    /// The options whose values are secrets, with their references.
+    pub secrets: BTreeMap<String, String>,
+}
+
+impl Location {
+    /// The connector of a plugin, if it reaches this place.
+    #[must_use]
+    pub fn plugin_connector(&self) -> Option<&PluginType> {
+        if let Format::Plugin(connector) = &self.format { Some(connector).filter(|_| self.scheme() == Some(PLUGIN)) } else { None }
+    }
+
+    /// Whether rows that were written here stay, because Runi can neither replace nor remove them.
+    #[must_use]
+    pub fn only_appends(&self) -> bool {
+        matches!(self.format, Format::Kafka(_)) || self.plugin_connector().is_some()
+    }
+}
+
+/// The plugins whose functions are among these bindings.
+pub fn plugins_in(bindings: &Bindings) -> impl Iterator<Item = &Arc<Plugin>> {
+    bindings.iter().filter_map(|(_, binding)| Some(&binding.function()?.plugin))
+}
+
+/// As [`plugins_in`], to replace them.
+pub fn plugins_in_mut(bindings: &mut Bindings) -> impl Iterator<Item = &mut Arc<Plugin>> {
+    bindings.iter_mut().filter_map(|(_, binding)| if let Binding::Function(function) = binding { Some(&mut function.plugin) } else { None })
+}
+
+impl Pipeline {
+    /// The plugins that it uses, once for each use.
+    pub fn plugins(&self) -> impl Iterator<Item = &Arc<Plugin>> {
+        let of_steps = self.nodes.iter().filter_map(|node| match &node.kind {
+            NodeKind::Source(_) => None,
+            NodeKind::Rows(rows) => Some(&rows.bindings),
+            NodeKind::Query(query) => Some(&query.bindings),
+        });
+        let of_places =
+            self.locations().filter_map(|place| if let Format::Plugin(used) = &place.format { Some(&used.plugin) } else { None });
+        of_steps.chain([&self.variables]).flat_map(plugins_in).chain(of_places)
+    }
+
+    /// As [`Pipeline::plugins`], to replace them.
+    pub fn plugins_mut(&mut self) -> impl Iterator<Item = &mut Arc<Plugin>> {
+        let (mut bindings, mut places) = (vec![&mut self.variables], Vec::new());
+        for node in &mut self.nodes {
+            match &mut node.kind {
+                NodeKind::Source(source) => places.push(&mut source.location),
+                NodeKind::Rows(rows) => bindings.push(&mut rows.bindings),
+                NodeKind::Query(query) => bindings.push(&mut query.bindings),
+            }
+        }
+        let places = places.into_iter().chain(self.sinks.iter_mut().map(|sink| &mut sink.location));
+        let of_places = places.filter_map(|place| if let Format::Plugin(used) = &mut place.format { Some(&mut used.plugin) } else { None });
+        bindings.into_iter().flat_map(plugins_in_mut).chain(of_places)
+    }
+}

@@ -1,0 +1,205 @@
+//! WebAssembly components. They get no files, no clock and no random numbers, so the same input always gives the same result.
+//!
+//! Each call has a new instance. So a function cannot remember a sensitive argument and return it from a call with other arguments, which
+//! the privacy proof relies on.
+
+use crate::{Call, Problem, http, lock};
+use cpu_time::ThreadTime;
+use runi_model::ir::Plugin;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+use wasmparser::Payload;
+use wasmtime::component::{Component, HasSelf, Linker};
+use wasmtime::{Cache, CacheConfig, Config, Engine, ResourceLimiter, Store, Trap, UpdateDeadline, WasmBacktraceDetails};
+
+pub(crate) mod bindings {
+    #![allow(unreachable_pub, reason = "the macro makes all items public")]
+    wasmtime::component::bindgen!({ world: "plugin", imports: { default: trappable } });
+}
+
+use bindings::PluginPre;
+use bindings::runi::plugin::host;
+
+/// How often a running component looks at the clocks.
+const TICK: Duration = Duration::from_millis(10);
+/// The maximum number of requests in one call.
+const MAX_REQUESTS: usize = 10_000;
+
+/// The number of calls that are running.
+static RUNNING: AtomicUsize = AtomicUsize::new(0);
+
+/// The compiler, and the thread that interrupts its code. The thread sleeps while no call is running.
+static RUNTIME: LazyLock<Result<(Engine, Thread), String>> = LazyLock::new(|| {
+    let mut config = Config::new();
+    config.consume_fuel(true).epoch_interruption(true).wasm_backtrace_details(WasmBacktraceDetails::Disable);
+    config.cranelift_nan_canonicalization(true).relaxed_simd_deterministic(true);
+    // The cache belongs to the user, and not to the workspace, because it has machine code. Without one, each process compiles.
+    config.cache(Cache::new(CacheConfig::new()).ok());
+    let engine = Engine::new(&config).map_err(|error| error.to_string())?;
+    let interrupted = engine.clone();
+    let ticker = std::thread::Builder::new().name("plugins".to_owned()).spawn(move || {
+        loop {
+            if RUNNING.load(SeqCst) == 0 {
+                std::thread::park();
+            }
+            std::thread::sleep(TICK);
+            interrupted.increment_epoch();
+        }
+    });
+    Ok((engine, ticker.map_err(|error| error.to_string())?.thread().clone()))
+});
+
+fn runtime() -> Result<&'static (Engine, Thread), Problem> {
+    RUNTIME.as_ref().map_err(|why| Problem::CannotStart { why: why.clone() })
+}
+
+/// The machine code of a component. The newest version of each plugin stays in memory.
+pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, Problem> {
+    static COMPILED: Mutex<BTreeMap<String, (String, PluginPre<State>)>> = Mutex::new(BTreeMap::new());
+    let mut compiled = lock(&COMPILED);
+    if let Some((_, code)) = compiled.get(&plugin.name).filter(|(digest, _)| *digest == plugin.digest) {
+        return Ok(code.clone());
+    }
+    let refuse = |why: String| Problem::CannotStart { why: format!("`{file}` {why}") };
+    let bytes = plugin.files.0.get(file).ok_or_else(|| refuse("is missing".to_owned()))?;
+    if bytes.starts_with(b"\0asm\x01\0") {
+        return Err(refuse("is a module, and not a component; convert it with `wasm-tools component new`".to_owned()));
+    }
+    if has_too_many_parts(bytes) {
+        return Err(refuse("has too many nested components or instances".to_owned()));
+    }
+    let (engine, _) = runtime()?;
+    let component = Component::from_binary(engine, bytes).map_err(|error| refuse(format!("is not a valid component: {error:#}")))?;
+    if let Some((name, _)) = component.component_type().imports(engine).find(|(name, _)| !name.starts_with("runi:plugin/")) {
+        return Err(refuse(format!("imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`")));
+    }
+    let mut linker = Linker::new(engine);
+    let code = host::add_to_linker::<_, HasSelf<_>>(&mut linker, |state| state)
+        .and_then(|()| PluginPre::new(linker.instantiate_pre(&component)?))
+        .map_err(|error| refuse(format!("does not have the interface of `plugin.wit`: {error:#}")))?;
+    compiled.insert(plugin.name.clone(), (plugin.digest.clone(), code.clone()));
+    Ok(code)
+}
+
+/// The compiler expands nested components, so a few kilobytes could describe billions of instances. Tools make one for each exported interface.
+fn has_too_many_parts(bytes: &[u8]) -> bool {
+    let (mut components, mut instances) = (0_u32, 0_u32);
+    for part in wasmparser::Parser::new(0).parse_all(bytes).map_while(Result::ok) {
+        match part {
+            Payload::ComponentInstanceSection(section) => components = components.saturating_add(section.count()),
+            Payload::InstanceSection(section) => instances = instances.saturating_add(section.count()),
+            _ => {}
+        }
+    }
+    components > 12 || instances > 200
+}
+
+pub(crate) fn call(plugin: &Arc<Plugin>, file: &str, call: Call<'_>) -> Result<Vec<u8>, Problem> {
+    let (code, (engine, ticker)) = (compiled(plugin, file)?, runtime()?);
+    let fuel = call.fuel(plugin);
+    let state = State {
+        plugin: Arc::clone(plugin),
+        requests_left: if call.is_connector { MAX_REQUESTS } else { 0 },
+        started: Instant::now(),
+        processor_deadline: processor_time().saturating_add(Duration::from_nanos(fuel)),
+        memory: 0,
+        said: String::new(),
+        exceeded: None,
+    };
+    let mut store = Store::new(engine, state);
+    store.limiter(|state| state);
+    store.set_hostcall_fuel(usize::try_from(plugin.limits.memory).unwrap_or(usize::MAX));
+    store.set_epoch_deadline(1);
+    store.epoch_deadline_callback(|mut store| store.data_mut().check_clocks().map(|()| UpdateDeadline::Continue(1)));
+    if RUNNING.fetch_add(1, SeqCst) == 0 {
+        ticker.unpark();
+    }
+    let result =
+        store.set_fuel(fuel).and_then(|()| code.instantiate(&mut store)?.call_call(&mut store, call.name, call.options, call.input));
+    RUNNING.fetch_sub(1, SeqCst);
+    let State { said, exceeded, .. } = store.into_data();
+    match result {
+        Ok(answer) => answer.map_err(|said| Problem::Refused { said }),
+        Err(error) => Err(exceeded.unwrap_or_else(|| match error.downcast_ref::<Trap>() {
+            Some(Trap::OutOfFuel) => Problem::Fuel,
+            Some(trap) => Problem::Failed { how: trap.to_string(), said },
+            None => Problem::Failed { how: "it has broken the rules of components".to_owned(), said: error.root_cause().to_string() },
+        })),
+    }
+}
+
+fn processor_time() -> Duration {
+    ThreadTime::try_now().map_or(Duration::ZERO, |now| now.as_duration())
+}
+
+/// What one call has used.
+pub(crate) struct State {
+    plugin: Arc<Plugin>,
+    requests_left: usize,
+    started: Instant,
+    /// One instruction can fill gigabytes, so the fuel also limits the time on a processor.
+    processor_deadline: Duration,
+    /// The size of all memories and tables, in bytes.
+    memory: u64,
+    said: String,
+    exceeded: Option<Problem>,
+}
+
+impl State {
+    fn stop<T>(&mut self, limit: Problem) -> wasmtime::Result<T> {
+        self.exceeded = Some(limit);
+        Err(wasmtime::format_err!("the plugin exceeds a limit"))
+    }
+
+    fn time_left(&self) -> Duration {
+        Duration::from_millis(self.plugin.limits.timeout.ms).saturating_sub(self.started.elapsed())
+    }
+
+    fn check_clocks(&mut self) -> wasmtime::Result<()> {
+        match () {
+            () if processor_time() > self.processor_deadline => self.stop(Problem::Fuel),
+            () if self.time_left().is_zero() => self.stop(Problem::Timeout),
+            () => Ok(()),
+        }
+    }
+
+    fn grow(&mut self, bytes: usize) -> wasmtime::Result<bool> {
+        self.memory = self.memory.saturating_add(bytes as u64);
+        if self.memory > self.plugin.limits.memory { self.stop(Problem::Memory) } else { Ok(true) }
+    }
+}
+
+impl ResourceLimiter for State {
+    fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        self.grow(desired.saturating_sub(current))
+    }
+
+    fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        self.grow(desired.saturating_sub(current).saturating_mul(size_of::<usize>()))
+    }
+
+    /// Each of them reserves gigabytes of addresses.
+    fn memories(&self) -> usize {
+        16
+    }
+}
+
+impl host::Host for State {
+    fn fetch(&mut self, request: host::Request) -> wasmtime::Result<Result<host::Response, String>> {
+        let Some(left) = self.requests_left.checked_sub(1) else {
+            return Ok(Err(format!("only a connector can send requests, and at most {MAX_REQUESTS} in one call")));
+        };
+        self.requests_left = left;
+        let response = http::fetch(&self.plugin, request, self.time_left());
+        self.check_clocks()?;
+        Ok(response)
+    }
+
+    fn log(&mut self, message: String) -> wasmtime::Result<()> {
+        self.said = message;
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! The temporary directory of a program.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Once;
+use std::time::Duration;
+use tempfile::TempDir;
+
+const PREFIX: &str = "runi-plugin-";
+/// The file that is locked while the directory is in use. No file of a plugin begins with a dot.
+const LOCK: &str = ".lock";
+
+/// Dropping it removes it. If Runi is killed before, a later run does this.
+#[derive(Debug)]
+pub(crate) struct Directory {
+    _lock: File,
+    directory: TempDir,
+}
+
+impl Directory {
+    pub(crate) fn create() -> io::Result<Self> {
+        static SWEPT: Once = Once::new();
+        SWEPT.call_once(sweep);
+        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir()?;
+        let lock = File::create_new(directory.path().join(LOCK))?;
+        lock.lock()?;
+        Ok(Self { _lock: lock, directory })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Any file may be the program, so each is executable.
+    pub(crate) fn write(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = self.path().join(path);
+        std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
+        let mut options = OpenOptions::new();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o700);
+        options.create_new(true).write(true).open(path)?.write_all(bytes)
+    }
+}
+
+/// Removes the directories that nobody uses. A new one may not be locked yet.
+fn sweep() {
+    let entries = std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
+        let lock = entry.path().join(LOCK);
+        let age = lock.symlink_metadata().ok().filter(|found| found.is_file()).and_then(|found| found.modified().ok()?.elapsed().ok());
+        if age > Some(Duration::from_secs(60)) && File::open(&lock).is_ok_and(|lock| lock.try_lock().is_ok()) {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
+}
