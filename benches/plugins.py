@@ -41,7 +41,7 @@ runi.serve()
 
 
 def runi(root, *arguments):
-    subprocess.run([RUNI, "-q", *arguments], cwd=root, check=True, env={**os.environ, "RUNI_ALLOW_PLUGINS": "py"})
+    subprocess.run([RUNI, "-q", *arguments], cwd=root, check=True, stdout=subprocess.DEVNULL, env={**os.environ, "RUNI_ALLOW_PLUGINS": "py"})
 
 
 def prepare(root):

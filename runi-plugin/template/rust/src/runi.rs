@@ -1,5 +1,7 @@
 //! Talks to Runi. You should not have to change this file.
 
+#![allow(dead_code, unused_imports, reason = "a plugin need not use all of it")]
+
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
