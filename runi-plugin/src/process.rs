@@ -119,7 +119,7 @@ impl Process {
         let options: BTreeMap<_, _> = call.options.iter().cloned().collect();
         let head = json!({ "name": call.name, "options": options, "length": call.input.len() }).to_string();
         let deadline = Usage::of(self.child.id()).processor.saturating_add(Duration::from_nanos(call.fuel(plugin)));
-        // If this fails, there is no answer either.
+        // Sending fails only if the thread has ended, and `answer` reports that.
         let _ = self.calls.send([head.as_bytes(), b"\n", call.input].concat());
         self.answer(plugin, deadline)
     }

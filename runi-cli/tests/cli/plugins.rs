@@ -223,7 +223,7 @@ fn other_code_or_limits_add_no_rows_twice() {
     space.runi(&["run"]).exits(0);
     space.write(CODE, component("nop", &[]));
     space.replace("Runi.toml", "echo]", "echo]\nfuel = 999_999_999");
-    space.runi(&["run"]);
+    space.runi(&["run"]).exits(0);
     assert_eq!(space.table("out/rows").len(), 3);
 }
 
