@@ -7,10 +7,11 @@ use crate::{leftovers, run};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::{self as api, Attempt, AttendRequest, Certificate, Peer, RenewRequest, Resources, order};
+use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -69,10 +70,6 @@ pub(crate) fn is_transient(status: &Status) -> bool {
         status.code(),
         AlreadyExists | FailedPrecondition | InvalidArgument | NotFound | PermissionDenied | Unauthenticated | Unimplemented
     )
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The agent of a machine.

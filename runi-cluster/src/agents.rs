@@ -2,8 +2,9 @@
 
 use crate::scheduler::{Amount, Node, Request};
 use runi_api::v1::{Agent, Attempt, AttendRequest, Order, Resources, Run, Start, order};
+use runi_model::lock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::{Notify, mpsc};
 use tonic::Status;
@@ -27,10 +28,6 @@ pub(crate) struct Agents {
     ready: Mutex<Vec<Request>>,
     /// Wakes the controller.
     pub changed: Arc<Notify>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Agents {

@@ -1,11 +1,12 @@
 //! Keeps one caller from using up what all share.
 
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
+use runi_model::lock;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -33,10 +34,6 @@ pub(crate) struct Limits {
 pub(crate) struct Counted {
     limits: Arc<Limits>,
     network: IpAddr,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whoever has one IPv6 address usually has all with the same first half.

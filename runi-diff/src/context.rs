@@ -11,7 +11,8 @@ use super::scenario_change::{ScenarioChange, find_part};
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::rules::P004;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
-use runi_model::ir::{NodeKind, Pipeline, SinkColumn, SinkNode, SourceNode};
+use runi_model::ir::Node;
+use runi_model::ir::{Pipeline, SinkColumn, SinkNode, SourceNode};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
@@ -49,9 +50,9 @@ fn item(plan: &Pipeline) -> Item {
 /// Sources that now read files which other scenarios did not write before.
 pub(super) fn new_inputs(old: &Pipeline, new: &Pipeline, [old_plans, new_plans]: [&[Pipeline]; 2]) -> Vec<(Change, Option<String>)> {
     let mut changes = Vec::new();
-    for (name, source) in sources(new) {
-        let is_same = |(other, old): &(&str, &SourceNode)| *other == name && old.location.path == source.location.path;
-        let Some(path) = DataPath::new("", &source.location.path).filter(|_| sources(old).any(|old| is_same(&old))) else { continue };
+    for (Node { name, .. }, source) in new.sources() {
+        let is_same = |(other, old): (&Node, &SourceNode)| other.name == *name && old.location.path == source.location.path;
+        let Some(path) = DataPath::new("", &source.location.path).filter(|_| old.sources().any(is_same)) else { continue };
         let known: BTreeSet<&str> = writers(old_plans, &path).map(|(_, sink)| sink.location.path.as_str()).collect();
         let added: Vec<String> = writers(new_plans, &path)
             .filter(|(_, sink)| !known.contains(sink.location.path.as_str()))
@@ -82,7 +83,7 @@ pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &s
         };
         sinks.peek().is_some() && sinks.all(has_values)
     };
-    let bindings = plans.iter().flat_map(sources).filter_map(|(_, source)| Some((source, &source.contract.as_ref()?.contract)));
+    let bindings = plans.iter().flat_map(Pipeline::sources).filter_map(|(_, source)| Some((source, &source.contract.as_ref()?.contract)));
     bindings.filter(|(_, known)| known.name == contract).all(|(source, contract)| fits(source, contract))
 }
 
@@ -93,13 +94,6 @@ fn has_fitting_values(sink: &SinkNode, column: &SinkColumn, field: &Field) -> bo
     let has_no_other_rule = field.rules == FieldRules { required: field.rules.required, ..FieldRules::default() };
     let has_value = !field.is_required() || !column.nullable;
     column.ty == field.ty && (is_checked || has_no_other_rule && has_value)
-}
-
-fn sources(plan: &Pipeline) -> impl Iterator<Item = (&str, &SourceNode)> {
-    plan.nodes.iter().filter_map(|node| match &node.kind {
-        NodeKind::Source(source) => Some((node.name.as_str(), source)),
-        NodeKind::Rows(_) | NodeKind::Query(_) => None,
-    })
 }
 
 /// The sinks whose output a source with this path reads, each with its scenario.

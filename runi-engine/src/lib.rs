@@ -53,14 +53,9 @@ pub mod source;
 pub mod sql;
 pub mod steps;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use runi_model::lock;
 
 /// The form of all digests in records and journals: `blake3:` and 64 hexadecimal digits.
 fn digest(hash: blake3::Hash) -> String {
     format!("blake3:{}", hash.to_hex())
-}
-
-/// Locks a mutex, even if a thread has panicked while it had the lock. The run fails in this case, but other threads must still end.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

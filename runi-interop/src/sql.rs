@@ -141,19 +141,9 @@ impl Dialect {
     }
 }
 
-/// Quotes a text as an SQL string.
-pub(crate) fn string_literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 /// The value of an SQL string; `None` for anything else.
 pub(crate) fn unquote(sql: &str) -> Option<String> {
     let inner = sql.trim().strip_prefix('\'')?.strip_suffix('\'')?;
     let plain = inner.replace("''", "\u{0}");
     (!plain.contains('\'')).then(|| plain.replace('\u{0}', "'"))
-}
-
-/// Quotes a column name, so that it can be a keyword.
-pub(crate) fn quoted_name(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }

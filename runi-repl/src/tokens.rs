@@ -150,8 +150,3 @@ pub(crate) fn join(tokens: &[Token<'_>], mut write: impl FnMut(usize) -> Result<
     }
     Ok(text)
 }
-
-/// A text in SQL.
-pub(crate) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}

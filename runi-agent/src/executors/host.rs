@@ -3,10 +3,11 @@
 use super::sockets::connect;
 use super::strangers::Strangers;
 use super::{ExecutorId, Hello, Link, Sign, beat, bridge, in_time, receive, send};
-use crate::agent::{Agent, is_transient, lock};
+use crate::agent::{Agent, is_transient};
 use crate::run::name;
 use crate::steps::{Step, executor_label};
 use runi_api::v1::{GetExecutorRequest, Run, SliceUsage};
+use runi_model::lock;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;

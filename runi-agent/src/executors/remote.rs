@@ -172,9 +172,10 @@ async fn failure(link: &mut (impl AsyncRead + Unpin), used: &mut Option<SliceUsa
 #[cfg(unix)]
 mod tests {
     use super::*;
-    use crate::agent::{Connections, Options, lock};
+    use crate::agent::{Connections, Options};
     use crate::executors::sockets::connect;
     use runi_api::v1::Certificate;
+    use runi_model::lock;
     use std::collections::BTreeMap;
     use std::sync::Mutex;
     use tempfile::TempDir;

@@ -12,7 +12,7 @@ use runi_model::compatibility::Verdict;
 use runi_model::compatibility::rules::{M001, M002, M003, M004, M005, M006, M007};
 use runi_model::contract::{Contract, Field, Mask, Release};
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{MinGroup, NodeKind, Pipeline, Route, SinkNode};
+use runi_model::ir::{MinGroup, Pipeline, Route, SinkNode};
 use runi_model::sql::{Influence, same_tokens};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,10 +68,7 @@ fn sink_node<'p>(plan: &'p Pipeline, scenario: &Scenario, at: usize) -> Option<&
 
 /// The names of a plan's sources, with their contracts.
 fn source_contracts(plan: &Pipeline) -> impl Iterator<Item = (&str, &Contract)> {
-    plan.nodes.iter().filter_map(|node| match &node.kind {
-        NodeKind::Source(source) => Some((node.name.as_str(), &source.contract.as_deref()?.contract)),
-        NodeKind::Rows(_) | NodeKind::Query(_) => None,
-    })
+    plan.sources().filter_map(|(node, source)| Some((node.name.as_str(), &source.contract.as_deref()?.contract)))
 }
 
 /// The privacy tags of a field in source syntax. `None` if it is not sensitive.

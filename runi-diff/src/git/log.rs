@@ -41,7 +41,6 @@ pub struct Log {
     repository: Repository,
     dirs: DirReader,
     subject: Subject,
-    first_parent: bool,
     queue: BinaryHeap<QueuedCommit>,
     /// All commits that were ever in the queue.
     queued: FxHashSet<Oid>,
@@ -112,7 +111,6 @@ impl Repository {
             repository: self.clone(),
             dirs: DirReader::new(Arc::clone(&self.odb)),
             subject,
-            first_parent: false,
             queue: BinaryHeap::new(),
             queued: FxHashSet::default(),
             states: FxHashMap::default(),
@@ -126,13 +124,6 @@ impl Repository {
 }
 
 impl Log {
-    /// Follows only the first parent of each merge.
-    #[must_use]
-    pub fn first_parent(mut self) -> Self {
-        self.first_parent = true;
-        self
-    }
-
     fn push(&mut self, commit: Commit) {
         if self.queued.insert(commit.id) {
             self.queue.push(QueuedCommit { order: self.queued.len(), commit });
@@ -142,13 +133,8 @@ impl Log {
     /// Processes one commit. Returns an entry if the commit changed the subject.
     fn step(&mut self, commit: Commit) -> Result<Option<LogEntry>, GitError> {
         let is_shallow_boundary = self.shallow_boundaries.contains(&commit.id);
-        let max_parents = match (is_shallow_boundary, self.first_parent) {
-            (true, _) => 0,
-            (false, true) => 1,
-            (false, false) => usize::MAX,
-        };
         let mut parents = Vec::new();
-        for id in commit.parents.iter().take(max_parents) {
+        for id in commit.parents.iter().filter(|_| !is_shallow_boundary) {
             let parent = self.repository.commit(*id)?;
             if self.is_same(Some(parent.tree), commit.tree)? {
                 self.push(parent);

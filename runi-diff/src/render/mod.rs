@@ -205,9 +205,9 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
         let already = match evidence.already_invalid {
             0 => String::new(),
             1 => "; 1 was already rejected".to_owned(),
-            rows => format!("; {} were already rejected", with_separators(rows)),
+            rows => format!("; {} were already rejected", runi_model::text::number(rows)),
         };
-        let (violating, rows) = (with_separators(evidence.violating), with_separators(evidence.rows));
+        let (violating, rows) = (runi_model::text::number(evidence.violating), runi_model::text::number(evidence.rows));
         let stops = evidence.stops.as_ref().map_or_else(String::new, |reason| format!("; {reason}"));
         format!("{violating} of {rows} current rows newly violate this rule{already} ({}, {method}){stops}", evidence.location)
     };
@@ -238,17 +238,4 @@ fn affected_workspaces(finding: &Finding) -> Option<String> {
         more => format!(" and {more} more"),
     };
     Some(format!("affects other workspaces: {}{more}", shown.join(", ")))
-}
-
-/// `1,234,567`.
-fn with_separators(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }

@@ -170,7 +170,7 @@ impl<'a> Lowering<'a> {
                     let is_plain = number.parse::<f64>().is_ok() && number.bytes().all(|byte| b"+-.0123456789".contains(&byte));
                     is_plain.then_some(number).ok_or_else(|| format!("the limit `{limit}`"))?
                 }
-                _ => literal(self.dialect, Some(limit), ty)?,
+                _ => literal(self.dialect, Some(&limit.replace('_', "")), ty)?,
             };
             parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "=" } else { "" }));
         }

@@ -21,7 +21,7 @@ use crate::run::{RunOptions, RunOutcome, run};
 use crate::source::plain::JsonRecord;
 use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
 use runi_model::contract::Contract;
-use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, Shape, SourceNode};
+use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, Shape};
 use runi_model::record::{ReplayedRecord, RunRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
@@ -76,8 +76,11 @@ impl<'a> Replay<'a> {
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
         let waits = |name: &str| self.waiting.is_empty() || self.waiting.iter().any(|record| record.source == name);
-        let mut refusals =
-            sources(self.pipeline).filter(|(name, ..)| waits(name)).map(|(_, id, source)| rules::source_refusal(self.pipeline, id, source));
+        let mut refusals = self
+            .pipeline
+            .sources()
+            .filter(|(node, _)| waits(&node.name))
+            .map(|(node, source)| rules::source_refusal(self.pipeline, node.id, source));
         // The records of a source that can be replayed need not wait for those of another one.
         refusals.try_fold(None, |first: Option<String>, refusal| refusal.map(|why| first.or(Some(why)))).flatten()
     }
@@ -134,7 +137,7 @@ impl<'a> Replay<'a> {
             }
         }
         for ((id, during), attempts) in groups {
-            let Some((.., source)) = sources(self.pipeline).find(|(_, own, _)| *own == id) else { continue };
+            let Some((.., source)) = self.pipeline.sources().find(|(node, _)| node.id == id) else { continue };
             let Some(binding) = &source.contract else { continue };
             let attempts = self.with_hidden_cells(&source.location, &binding.contract, attempts, &mut done.refused)?;
             if attempts.is_empty() {
@@ -164,10 +167,10 @@ impl<'a> Replay<'a> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
         let run =
             run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs, or with `--cluster`")?;
-        let source = sources(self.pipeline).find(|(name, ..)| *name == record.source);
-        let (_, id, source) =
+        let source = self.pipeline.sources().find(|(node, _)| node.name == record.source);
+        let (node, source) =
             source.ok_or_else(|| format!("comes from the source `{}`, which the scenario does not have any more", record.source))?;
-        if let Some(why) = rules::source_refusal(self.pipeline, id, source) {
+        if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
             return Err(format!("cannot be replayed: {why}; mend its source, and run the scenario again"));
         }
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
@@ -181,7 +184,8 @@ impl<'a> Replay<'a> {
                 return Err("could not be split into cells; write them into its `record`".to_owned());
             }
         }
-        rules::record_refusal(self.pipeline, id, record, *cells != record.record, log).map_or(Ok((id, run.interval.as_ref())), Err)
+        rules::record_refusal(self.pipeline, node.id, record, *cells != record.record, log)
+            .map_or(Ok((node.id, run.interval.as_ref())), Err)
     }
 
     /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not possible.
@@ -251,11 +255,4 @@ impl<'a> Replay<'a> {
         // Thresholds and assertions are about whole inputs.
         Pipeline { sinks, during: None, quality: Vec::new(), asserts: Vec::new(), ..pipeline }
     }
-}
-
-fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&str, NodeId, &SourceNode)> {
-    pipeline.nodes.iter().filter_map(|node| match &node.kind {
-        NodeKind::Source(source) => Some((node.name.as_str(), node.id, source)),
-        NodeKind::Rows(_) | NodeKind::Query(_) => None,
-    })
 }

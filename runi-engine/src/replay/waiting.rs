@@ -3,7 +3,6 @@
 //! A replay removes nothing from the quarantine. Its run record lists what it has read, and is written by the same decision as its rows.
 
 use super::input::{ADDRESS, json_fields};
-use super::sources;
 use crate::connector::find_files;
 use crate::error::EngineError;
 use crate::mask::canonical;
@@ -121,7 +120,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
 
 /// The cells of a record as they would be in a CSV file. Only a record that was JSON has the values of `json` fields instead of their texts.
 fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRecord {
-    let source = sources(pipeline).find(|(name, ..)| *name == source).map(|(.., source)| source);
+    let source = pipeline.sources().find(|(node, _)| node.name == source).map(|(.., source)| source);
     let source = source.filter(|source| file != ADDRESS && matches!(source.location.format, Format::Json { .. } | Format::Kafka(_)));
     let json = source.and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract))).unwrap_or_default();
     let mut cells = json_records_with(record, &json).ok().and_then(|records| records.into_iter().next()).unwrap_or_default();

@@ -4,7 +4,7 @@ use crate::check::labels_of;
 use crate::workspace::Workspace;
 use runi_model::contract::{Classification, Contract, Field, Mask, Release};
 use runi_model::glob::{matcher, parents, trim_path};
-use runi_model::ir::{ColumnLineage, ContractBinding, NodeKind, Pipeline, Route, SinkNode};
+use runi_model::ir::{ColumnLineage, Pipeline, Route, SinkNode};
 use runi_model::sql::Influence;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,13 +129,9 @@ fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
 
 /// The views, paths and contracts of the sources.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&str, &str, &Contract)> {
-    pipeline.nodes.iter().filter_map(|node| match &node.kind {
-        NodeKind::Source(source) => {
-            let ContractBinding { contract, .. } = source.contract.as_deref()?;
-            Some((node.name.as_str(), source.location.path.as_str(), contract))
-        }
-        NodeKind::Rows(_) | NodeKind::Query(_) => None,
-    })
+    pipeline
+        .sources()
+        .filter_map(|(node, source)| Some((node.name.as_str(), source.location.path.as_str(), &source.contract.as_deref()?.contract)))
 }
 
 /// Whether a source with this path or glob reads an output.

@@ -7,11 +7,12 @@ use crate::syntax::MAX_BYTES;
 use rayon::prelude::*;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::git::refused_entry;
+use runi_model::lock;
 use runi_state::{path_without_links, read_file};
 use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 /// A directory on disk.
@@ -153,10 +154,6 @@ impl WorkingCopy {
         }
         Ok(Some(Entry { path: path.into(), role, stat: stat_of(&file.entry.metadata()?) }))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn stat_of(metadata: &Metadata) -> Stat {

@@ -202,20 +202,20 @@ impl Pipeline {
         self.mask_key.iter().chain(&self.encryption_key).chain(self.locations().filter_map(Location::encryption_key))
     }
 
+    pub fn sources(&self) -> impl Iterator<Item = (&Node, &SourceNode)> {
+        self.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None })
+    }
+
     /// The places of all sources and sinks.
     pub fn locations(&self) -> impl Iterator<Item = &Location> {
-        let sources =
-            self.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some(&source.location) } else { None });
-        sources.chain(self.sinks.iter().map(|sink| &sink.location))
+        self.sources().map(|(_, source)| &source.location).chain(self.sinks.iter().map(|sink| &sink.location))
     }
 
     /// Paths that the sources read, apart from earlier outputs of the same scenario, with their formats. Some are directories or globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {
-        self.nodes.iter().filter_map(|node| match &node.kind {
-            NodeKind::Source(source) if source.previous => None,
-            NodeKind::Source(source) => Some((source.location.path.as_str(), source.location.format.record_format())),
-            NodeKind::Rows(_) | NodeKind::Query(_) => None,
-        })
+        self.sources()
+            .filter(|(_, source)| !source.previous)
+            .map(|(_, source)| (source.location.path.as_str(), source.location.format.record_format()))
     }
 
     /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the workspace.
@@ -443,6 +443,14 @@ pub struct AlertNode {
     /// A path, to which JSON lines are appended, or an http(s) address, to which JSON is posted.
     pub target: String,
     pub origin: Origin,
+}
+
+impl AlertNode {
+    /// Otherwise, its target is a file.
+    #[must_use]
+    pub fn is_webhook(&self) -> bool {
+        self.target.starts_with("http://") || self.target.starts_with("https://")
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ pub use canonical::{Bound, Canonical, Conjunct, Constraint, Relation, common_rel
 pub use dependence::{Dependence, MaskSet};
 pub use flow::{Flow, QueryFlow, Role, Unbounded};
 pub use operator::{Influence, Operator};
-pub use text::{cast_sql, quote_name, readable_cast, readable_name};
+pub use text::{cast_sql, literal, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 
 use crate::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};

@@ -9,6 +9,12 @@ pub fn quote_name(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+/// A text in SQL.
+#[must_use]
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
 /// A column name as people write it: in double quotes only if it needs them.
 #[must_use]
 pub fn readable_name(name: &str) -> String {

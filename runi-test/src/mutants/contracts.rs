@@ -4,12 +4,13 @@ use super::clause::Role;
 use super::edit::{Edit, Holder, Slot};
 use super::facts::{Facts, Typer, range_sql};
 use super::sites::Finder;
-use super::values::{literal, one_of};
+use super::values::one_of;
 use runi_lang::ast::{Spans, Sql};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, Parse, SyntaxKind, parse};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail, ValueRange};
 use runi_model::diagnostic::TextRange;
+use runi_model::sql::literal;
 use runi_model::sql::{Bindings, quote_name};
 use runi_model::types::DataType;
 

@@ -2,6 +2,7 @@
 
 use super::facts::{Facts, Typer, is_exact};
 use super::tokens::{Kind, Span, Tokens};
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 
 /// Excluding values one by one takes too long for more of them.
@@ -12,10 +13,6 @@ const MAX_VALUES: usize = 16;
 pub(super) enum Sign {
     NotNegative,
     Positive,
-}
-
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// `column in (…)`.

@@ -27,20 +27,15 @@ fn the_history_of_paths_equals_git_log() {
             let subjects: [&[&str]; 5] =
                 [&["contracts/a.contract"], &["contracts/a"], &["contracts/a.contract", "features/one.dsl"], &["contracts"], &workspace];
             for subject in subjects {
-                for first_parent in [false, true] {
-                    let mut args = vec!["log", "--format=%H"];
-                    args.extend(first_parent.then_some("--first-parent"));
-                    args.extend([tip.as_str(), "--"]);
-                    args.extend(subject);
-                    let expected: Vec<String> = repo.git(&args).lines().map(str::to_owned).collect();
-                    let mut logs = vec![repository.log(&from, paths(subject)).unwrap()];
-                    if subject == workspace {
-                        logs.push(repository.log(&from, Subject::Workspace(scope())).unwrap());
-                    }
-                    for log in logs {
-                        let log = if first_parent { log.first_parent() } else { log };
-                        assert_eq!(commit_ids(log), expected, "seed {seed}: {args:?}");
-                    }
+                let mut args = vec!["log", "--format=%H", tip.as_str(), "--"];
+                args.extend(subject);
+                let expected: Vec<String> = repo.git(&args).lines().map(str::to_owned).collect();
+                let mut logs = vec![repository.log(&from, paths(subject)).unwrap()];
+                if subject == workspace {
+                    logs.push(repository.log(&from, Subject::Workspace(scope())).unwrap());
+                }
+                for log in logs {
+                    assert_eq!(commit_ids(log), expected, "seed {seed}: {args:?}");
                 }
             }
         }

@@ -10,9 +10,10 @@ use super::project::Project;
 use super::report::{Place, Refusal};
 use context::Scope;
 use minijinja::{AutoEscape, Environment, ErrorKind, UndefinedBehavior, Value};
+use runi_model::lock;
 use runi_model::schema::Schema;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The schema of the tables that `ref` and `source` print. The name of the table is the id of the resource.
 pub(super) const RELATIONS: &str = "dbt_relation";
@@ -54,10 +55,6 @@ struct Session {
     resources: Vec<(String, String)>,
     schemas: Mutex<BTreeMap<usize, Schema>>,
     run: Mutex<Run>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(super) struct Jinja {

@@ -218,11 +218,11 @@ impl Table<'_> {
         match self.dialect {
             // In these dialects, a backslash starts an escape.
             Dialect::MySql | Dialect::BigQuery | Dialect::Spark | Dialect::Snowflake => {
-                sql::string_literal(&text.replace('\\', "\\\\").replace('\n', "\\n"))
+                runi_model::sql::literal(&text.replace('\\', "\\\\").replace('\n', "\\n"))
                     // For BigQuery and Spark, two quotes in a row separate two strings.
                     .replace("''", if matches!(self.dialect, Dialect::BigQuery | Dialect::Spark) { "\\'" } else { "''" })
             }
-            _ => sql::string_literal(text),
+            _ => runi_model::sql::literal(text),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The column types of each SQL dialect.
 
-use crate::sql::{self, Dialect};
+use crate::sql::Dialect;
+use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a column. Nested types that the dialect does not have become JSON or text.
@@ -50,7 +51,7 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
             _ => format!("DECIMAL({precision}, {scale})"),
         },
         DataType::Enum(values) if matches!(dialect, MySql | DuckDb) => {
-            let values: Vec<String> = values.iter().map(|value| sql::string_literal(value)).collect();
+            let values: Vec<String> = values.iter().map(|value| literal(value)).collect();
             format!("ENUM({})", values.join(", "))
         }
         DataType::String | DataType::Enum(_) | DataType::Interval | DataType::Null | DataType::Unknown => text(dialect),

@@ -1,7 +1,7 @@
 //! Converts the JSON defaults of Avro to the defaults of contracts.
 
-use crate::sql;
 use runi_model::scalar::Date;
+use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::{Map, Value};
 
@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 pub(super) fn to_sql(value: &Value, ty: &DataType) -> Option<String> {
     let converted = to_contract_value(value, ty)?;
     Some(match (&converted, ty) {
-        (Value::Array(_) | Value::Object(_), _) => sql::string_literal(&converted.to_string()),
+        (Value::Array(_) | Value::Object(_), _) => literal(&converted.to_string()),
         (Value::String(text), ty) if ty.is_numeric() => text.clone(),
         (Value::String(text), _) if text.contains(['\n', '\r', '\0']) => return None,
-        (Value::String(text), _) => sql::string_literal(text),
+        (Value::String(text), _) => literal(text),
         _ => converted.to_string(),
     })
 }

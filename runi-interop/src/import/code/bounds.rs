@@ -1,10 +1,10 @@
 //! Converts bounds and lists of values once the type of the field is known: to a `@range` or `@length`, an enum or a rule.
 
 use super::annotations::{Annotation, Bound, Meaning};
-use crate::sql;
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::interop::foreign_value;
+use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
 /// Keywords that must be quoted when they are column names.
@@ -22,14 +22,14 @@ const RESERVED: &[&str] = &[
 pub(super) fn column(name: &str) -> String {
     let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if plain && !RESERVED.contains(&name) { name.to_owned() } else { sql::quoted_name(name) }
+    if plain && !RESERVED.contains(&name) { name.to_owned() } else { quote_name(name) }
 }
 
 /// A value as an SQL literal.
 fn literal(ty: &DataType, value: &str) -> String {
     match ty {
         ty if ty.is_numeric() || *ty == DataType::Boolean => value.to_owned(),
-        _ => sql::string_literal(value),
+        _ => runi_model::sql::literal(value),
     }
 }
 

@@ -4,9 +4,9 @@ use super::document::Shared;
 use super::{PREFIX, check, own_parts, physical};
 use crate::document::{DocumentReader, Node, NodeKind, Object};
 use crate::import;
-use crate::sql::{quoted_name, string_literal};
 use crate::{parts, pattern, text};
 use runi_model::contract::{Classification, Contract, FORMATS, Field, Key, Rule, ValueRange};
+use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
 /// The columns of the primary key, with their positions in the key.
@@ -135,7 +135,7 @@ fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut F
     if matches!(field.ty, DataType::List(_)) {
         for (key, sign) in [("minItems", ">="), ("maxItems", "<=")] {
             if let Some(count) = options.count(reader, key).filter(|count| *count > 0 || key == "maxItems") {
-                rules.push(rule(&format!("cardinality({}) {sign} {count}", quoted_name(&field.name))));
+                rules.push(rule(&format!("cardinality({}) {sign} {count}", quote_name(&field.name))));
             }
         }
     }
@@ -179,14 +179,14 @@ fn bounds(reader: &mut DocumentReader, options: &mut Object<'_>, field: &mut Fie
         field.rules.range = Some(ValueRange { min, max, ..ValueRange::default() });
         for (sign, bound) in [(">", above), ("<", below)] {
             if let Some(bound) = bound {
-                rules.push(rule(&format!("{} {sign} {}", quoted_name(&field.name), literal(&bound, &field.ty))));
+                rules.push(rule(&format!("{} {sign} {}", quote_name(&field.name), literal(&bound, &field.ty))));
             }
         }
     } else if above.is_some() || below.is_some() {
         field.rules.range = Some(ValueRange { min: above, max: below, exclusive: true, on_fail: None });
     }
     if let Some(step) = options.bound(reader, "multipleOf", false) {
-        rules.push(rule(&format!("{} % {step} = 0", quoted_name(&field.name))));
+        rules.push(rule(&format!("{} % {step} = 0", quote_name(&field.name))));
     }
 }
 
@@ -211,7 +211,7 @@ fn values(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Fi
         field.ty = DataType::Enum(values);
     } else {
         let list = values.iter().map(|value| literal(value, &field.ty)).collect::<Vec<_>>().join(", ");
-        rules.push(rule(&format!("{} in ({list})", quoted_name(&field.name))));
+        rules.push(rule(&format!("{} in ({list})", quote_name(&field.name))));
     }
 }
 
@@ -221,7 +221,7 @@ fn rule(sql: &str) -> Rule {
 
 /// A value as an SQL literal.
 fn literal(value: &str, ty: &DataType) -> String {
-    let quoted = string_literal(value);
+    let quoted = runi_model::sql::literal(value);
     match ty {
         ty if ty.is_numeric() || *ty == DataType::Boolean => value.to_owned(),
         DataType::Date => format!("cast({quoted} as date)"),

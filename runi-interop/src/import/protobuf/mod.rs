@@ -10,13 +10,13 @@ use crate::error::ImportError;
 use crate::import::{FieldType, Input, MAX_DEPTH, MAX_FIELDS, Options, check_schema_size, select_contracts};
 use crate::loss::{Imported, Loss};
 use crate::names::{self, UniqueNames};
-use crate::sql;
 use crate::text;
 use files::{Files, GIVEN};
 use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax, Value};
 use protox::Compiler;
 use runi_model::contract::{Contract, Field, OnFail, Rule};
 use runi_model::diagnostics::nearest;
+use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::{BTreeSet, HashMap};
 
@@ -380,11 +380,11 @@ fn fields_in_order(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
 /// The default of a field as SQL; `None` if a contract cannot express it.
 fn default_sql(descriptor: &FieldDescriptor, ty: &DataType) -> Option<String> {
     Some(match (descriptor.default_value(), ty) {
-        (Value::String(text), DataType::String) if !text.contains(['\n', '\r', '\0']) => sql::string_literal(&text),
-        (Value::Bytes(bytes), DataType::Binary) => sql::string_literal(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        (Value::String(text), DataType::String) if !text.contains(['\n', '\r', '\0']) => literal(&text),
+        (Value::Bytes(bytes), DataType::Binary) => literal(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
         (Value::EnumNumber(number), DataType::Enum(_)) => {
             let Kind::Enum(kind) = descriptor.kind() else { return None };
-            sql::string_literal(kind.get_value(number)?.name())
+            literal(kind.get_value(number)?.name())
         }
         (Value::Bool(value), _) => value.to_string(),
         (Value::I32(value), _) => value.to_string(),

@@ -2,9 +2,9 @@
 
 use super::{SqlReader, check, last_part, lower_parts};
 use crate::import::key;
-use crate::sql;
 use crate::text;
 use runi_model::contract::{Contract, Field, ValueRange};
+use runi_model::sql::literal;
 use runi_model::types::DataType;
 use sqlparser::ast::{
     ColumnDef, ColumnOption, CommentDef, CreateTable, CreateTableOptions, Expr, SqlOption, TableConstraint, UnaryOperator, Value,
@@ -149,7 +149,7 @@ fn default(expr: &Expr, ty: &DataType) -> Option<Option<String>> {
             },
             Value::Number(number, _) if ty.is_numeric() => Some(Some(number.clone())),
             Value::SingleQuotedString(text) if ty.is_numeric() => text.parse::<f64>().ok().map(|_| Some(text.clone())),
-            Value::SingleQuotedString(text) if ty.is_textual() || ty.is_ordered() => Some(Some(sql::string_literal(text))),
+            Value::SingleQuotedString(text) if ty.is_textual() || ty.is_ordered() => Some(Some(literal(text))),
             _ => None,
         },
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match default(expr, ty)? {
@@ -157,7 +157,7 @@ fn default(expr: &Expr, ty: &DataType) -> Option<Option<String>> {
             _ => None,
         },
         Expr::TypedString(typed) => match &typed.value.value {
-            Value::SingleQuotedString(text) => Some(Some(sql::string_literal(text))),
+            Value::SingleQuotedString(text) => Some(Some(literal(text))),
             _ => None,
         },
         _ => None,
