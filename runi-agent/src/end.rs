@@ -154,7 +154,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
         return Some(lack.map_or_else(|| error.clone(), |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`")));
     }
     let failed = record.pointer("/verdicts")?.as_array()?.iter().find(|verdict| verdict["holds"] == false)?;
-    Some(format!("`{}` does not hold: {}", failed["title"].as_str()?, failed["observed"].as_str()?))
+    Some(format!("the check “{}” does not hold: {}", failed["title"].as_str()?, failed["observed"].as_str()?))
 }
 
 /// Such as `SIGKILL`, or the number of a signal without a name.

@@ -81,7 +81,7 @@ impl Health {
         let Some(run) = last else { return (Self::Good, String::new()) };
         // Other checks let the run fail.
         if let Some(check) = run.checks.iter().find(|check| !check.holds) {
-            return (Self::Stale, format!("`{}` does not hold: {}", check.title, check.observed));
+            return (Self::Stale, format!("the check “{}” does not hold: {}", check.title, check.observed));
         }
         let Some(rule) = run.broken_rules.first() else { return (Self::Good, String::new()) };
         let reason = match run.rows_quarantined {

@@ -1,4 +1,4 @@
-//! The datasets of a workspace, their lineage, and the pages that show them. A cluster serves these pages, and `runi docs build` writes
+//! The datasets of a workspace, their lineage, and the pages that show them. A cluster serves these pages, and `runi dashboard --out` writes
 //! them to files.
 //!
 //! ```text

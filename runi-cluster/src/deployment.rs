@@ -1,5 +1,6 @@
 //! What the cluster runs: the scenarios of a workspace in an environment, as one artifact declares them.
 
+use crate::alerts::Webhooks;
 use crate::catalog::{self, Output};
 use crate::secrets::secret_scope;
 use runi_api::v1::action::Kind;
@@ -66,6 +67,8 @@ pub(crate) struct Deployed {
     pub follows: BTreeMap<String, BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stream: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhooks: Option<Webhooks>,
 }
 
 impl Deployed {
@@ -148,6 +151,7 @@ impl Declared {
                 schedule: pipeline.schedule.clone(),
                 follows: followed.remove(&at).unwrap_or_default(),
                 is_stream: pipeline.stream.is_some(),
+                webhooks: Webhooks::of(pipeline),
             };
             (pipeline.slug.clone(), deployed)
         });
@@ -358,6 +362,7 @@ mod tests {
                     schedule: None,
                     follows: BTreeMap::new(),
                     is_stream: false,
+                    webhooks: None,
                 },
             )
         };

@@ -18,6 +18,7 @@
 //! oidc        what identity providers say
 //! roles       what people may do with the scenarios of a herd
 //! audit       the log of who has changed what
+//! alerts      tell people about runs that were killed or have never started
 //! server      accepts connections
 //! limits      keep one caller from using up what all share
 //! api         the services of the interface
@@ -57,6 +58,7 @@
 mod access;
 mod accounts;
 mod agents;
+mod alerts;
 mod api;
 mod approvals;
 mod artifacts;

@@ -155,7 +155,7 @@ impl Cluster {
             *has_changed |= attempt.is_some() || end.is_some();
             // Only agents know the domain.
             totals.domain().clone_into(&mut told.work.domain);
-            transitions.push(transition);
+            transitions.push((run, transition));
         }
         for (key, ((totals, revision), _)) in sums.into_iter().filter(|(_, (_, has_changed))| *has_changed) {
             transaction = transaction.require(&key, revision).put(key, encode(&totals)?);
@@ -163,7 +163,12 @@ impl Cluster {
         if !self.barn.commit(transaction).await?.committed {
             return Ok(false);
         }
-        transitions.iter().for_each(|transition| transition.tell(&self.telemetry));
+        for (run, transition) in transitions {
+            transition.tell(&self.telemetry);
+            if let Err(error) = self.alert(run, transition.attempt.map(|attempt| attempt.cause)) {
+                tracing::warn!(run = run.id, %error, "cannot send an alert");
+            }
+        }
         Ok(true)
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ItemKind {
-    /// The `[compatibility]` settings in `Runi.toml`.
+    /// The settings in `Runi.toml`, and those of herds.
     Workspace,
     Contract,
     Scenario,

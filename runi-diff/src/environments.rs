@@ -19,9 +19,9 @@ use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_lang::workspace::{Environment, FileTree, plugin};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::Verdict::Breaking;
-use runi_model::compatibility::rules::{M001, M005, M006, P004, R003, R004, R008, V024, V025, W010};
+use runi_model::compatibility::rules::{M001, M005, M006, P004, R003, R004, R007, R008, V024, V025, W010};
 use runi_model::diagnostic::Diagnostic;
-use runi_model::ir::{AlertEvent, Location, NodeKind, Pipeline, Route, SinkNode};
+use runi_model::ir::{AlertEvent, Location, NodeKind, Pipeline, Route, SinkNode, WriteMode};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -136,6 +136,7 @@ impl<'a> Found<'a> {
                 let has_other_secret = old_plan.mask_key == plan.mask_key
                     && plan.mask_key.as_ref().is_some_and(|key| old_environment.secrets.get(key) != new_environment.secrets.get(key));
                 changes.extend(plan_changes(old_plan, plan, has_other_secret, &*engine));
+                changes.extend(moved_outputs([old_environment, new_environment], plan).map(|change| (change, None)));
                 changes.extend(new_inputs(old_plan, plan, [&old_plans, &new_plans]));
             }
             for (mut change, uses) in changes {
@@ -168,7 +169,7 @@ impl Effects {
             if self.errors.iter().any(|known| known.place.path == path) {
                 continue;
             }
-            if environment != DEFAULT_ENVIRONMENT {
+            if environment != DEFAULT_ENVIRONMENT && !error.message.contains(&format!("environment `{environment}`")) {
                 error.message.push_str(&format!(", in the environment `{environment}`"));
             }
             self.error_texts.extend(new.report.sources.get(&path).map(|text| (path, Arc::clone(text))));
@@ -200,6 +201,11 @@ fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: 
         if let Some((rule, what)) = location_change(&old_sink.location, &sink.location) {
             changes.push(change(rule, name, format!("the sink `{name}` now {what}")));
         }
+        let [before, now] = [&old_sink.mode, &sink.mode].map(describe_mode);
+        // Another key is a change of the contract.
+        if before != now {
+            changes.push(change(&R007, name, format!("the sink `{name}` now {now}, and no longer {before}")));
+        }
         // Changes within a contract are reported there.
         if old_sink.contract == sink.contract {
             changes.extend(weaker_masks(&item, old_sink, sink));
@@ -222,6 +228,25 @@ fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: 
     let others: Vec<Difference> = differences(old, new, engine).into_iter().filter(|difference| !is_known(difference)).collect();
     changes.extend(of_plugins.into_iter().map(|message| change(&P004, "plugins", message)));
     changes.into_iter().map(|change| (change, None)).chain(others.into_iter().map(|other| runs_differently(new, other))).collect()
+}
+
+fn describe_mode(mode: &WriteMode) -> &'static str {
+    match mode {
+        WriteMode::Append => "appends rows",
+        WriteMode::History { .. } => "keeps all versions of rows",
+        WriteMode::Replace { by, .. } if by.is_empty() => "replaces all rows",
+        WriteMode::Replace { .. } => "replaces some rows",
+    }
+}
+
+/// `outputs` moves all sinks, although their paths in the plan stay the same.
+fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<Change> {
+    let place = |environment: &Environment| {
+        environment.outputs.as_ref().map_or_else(|| "the paths of the sinks".to_owned(), |outputs| format!("`{outputs}`"))
+    };
+    let item = Item { kind: ItemKind::Scenario, name: plan.scenario.clone() };
+    let message = format!("its outputs now go to {} instead of {}", place(new), place(old));
+    (old.outputs != new.outputs && !plan.sinks.is_empty()).then(|| Change::new(&R003, &item, "", message))
 }
 
 /// The destinations that get more or fewer alerts.

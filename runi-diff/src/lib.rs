@@ -52,6 +52,7 @@ mod report;
 mod request;
 mod scenario_change;
 mod selection;
+mod settings;
 mod side;
 mod text;
 

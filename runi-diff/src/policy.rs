@@ -50,6 +50,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
         let before = settings_span(&pair.base, &format!("[env.{name}"));
         Change { before, ..Change::new(&P004, &item, format!("env.{name}"), message) }
     }));
+    changes.extend(super::settings::compare(pair));
     changes
 }
 
@@ -93,7 +94,7 @@ fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item)
 }
 
 /// The first header in `Runi.toml` that begins with this text, or the start of the file.
-fn settings_span(side: &Side, header: &str) -> Option<FileSpan> {
+pub(super) fn settings_span(side: &Side, header: &str) -> Option<FileSpan> {
     let text = side.manifest_text.as_deref()?;
     let (start, len) = text.find(header).map_or((0, 0), |start| (start, header.len()));
     let at = |offset: usize| TextSize::new(u32::try_from(offset).unwrap_or_default());

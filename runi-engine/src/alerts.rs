@@ -2,8 +2,7 @@
 
 use runi_model::diagnostics::run::DRIFTED;
 use runi_model::ir::{AlertEvent, AlertNode, Pipeline};
-use runi_model::record::{AlertRecord, RunRecord, RunStatus};
-use serde::Serialize;
+use runi_model::record::{Alert, AlertRecord, RunRecord, RunStatus};
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
@@ -11,17 +10,8 @@ use std::time::Duration;
 
 /// The maximum time for a webhook, because an alert must not block the run.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The content of an alert. It must not contain values of rows.
-#[derive(Debug, Clone, Serialize)]
-struct Payload<'a> {
-    run_id: &'a str,
-    scenario: &'a str,
-    environment: &'a str,
-    on: &'a str,
-    at: &'a str,
-    messages: &'a [String],
-}
+/// The times before the second and the third attempt, such as while the receiver restarts.
+const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 
 /// Sends the failure alerts of a pipeline that could not start, with the reasons.
 ///
@@ -30,7 +20,7 @@ struct Payload<'a> {
 pub fn send_not_started(pipeline: &Pipeline, reasons: &[String], root: &Path) -> Vec<AlertRecord> {
     let at = crate::record::rfc3339(chrono::Utc::now());
     let run_id = uuid::Uuid::now_v7().to_string();
-    let payload = Payload {
+    let payload = Alert {
         run_id: &run_id,
         scenario: &pipeline.scenario,
         environment: &pipeline.environment,
@@ -86,7 +76,7 @@ pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) ->
             if messages.is_empty() || !(alert.on == *on || (alert.on == AlertEvent::Any && !is_reported)) {
                 continue;
             }
-            let payload = Payload {
+            let payload = Alert {
                 run_id: &record.run_id,
                 scenario: &record.scenario,
                 environment: &record.environment,
@@ -101,21 +91,26 @@ pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) ->
 }
 
 /// A failure does not fail the run, but is part of the returned record.
-fn send(alert: &AlertNode, payload: &Payload<'_>, root: &Path) -> AlertRecord {
-    let address = alert.target.starts_with("http://") || alert.target.starts_with("https://");
+fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
+    let address = alert.is_webhook();
     let result = if address { post(&alert.target, payload) } else { append(root, &alert.target, payload) };
     // The query of a URL often contains a token.
     let shown = if address { alert.target.split('?').next().unwrap_or_default() } else { &alert.target };
     AlertRecord { on: payload.on.to_owned(), target: shown.to_owned(), error: result.err() }
 }
 
-fn post(address: &str, payload: &Payload<'_>) -> Result<(), String> {
+fn post(address: &str, payload: &Alert<'_>) -> Result<(), String> {
     let agent = ureq::Agent::new_with_config(ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).build());
     let body = serde_json::to_string(payload).map_err(|error| error.to_string())?;
-    agent.post(address).header("content-type", "application/json").send(body).map(drop).map_err(|error| error.to_string())
+    let mut pauses = PAUSES.iter();
+    loop {
+        let Err(error) = agent.post(address).header("content-type", "application/json").send(&body) else { return Ok(()) };
+        let may_pass = matches!(error, ureq::Error::StatusCode(429 | 500..) | ureq::Error::Io(_) | ureq::Error::ConnectionFailed);
+        std::thread::sleep(*pauses.next().filter(|_| may_pass).ok_or_else(|| error.to_string())?);
+    }
 }
 
-fn append(root: &Path, path: &str, payload: &Payload<'_>) -> Result<(), String> {
+fn append(root: &Path, path: &str, payload: &Alert<'_>) -> Result<(), String> {
     // The same rules apply as for sinks: a relative path must not leave the workspace, not even through a link.
     let path = crate::sink::output_file(root, path).map_err(|error| error.to_string())?;
     let mut line = serde_json::to_vec(payload).map_err(|error| error.to_string())?;

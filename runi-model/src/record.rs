@@ -283,6 +283,17 @@ pub struct VerdictRecord {
     pub observed: String,
 }
 
+/// What the receiver of an alert gets. It must not contain values of rows.
+#[derive(Debug, Clone, Serialize)]
+pub struct Alert<'a> {
+    pub run_id: &'a str,
+    pub scenario: &'a str,
+    pub environment: &'a str,
+    pub on: &'a str,
+    pub at: &'a str,
+    pub messages: &'a [String],
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertRecord {
     /// The event that triggered it.

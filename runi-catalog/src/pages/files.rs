@@ -21,7 +21,7 @@ const RUNS: usize = 200;
 fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     let time = |text: &str| text.parse().ok();
     let failed = record.verdicts.iter().find(|verdict| !verdict.holds && verdict.kind != "freshness");
-    let failed = failed.map(|verdict| format!("`{}` does not hold: {}", verdict.title, verdict.observed));
+    let failed = failed.map(|verdict| format!("the check “{}” does not hold: {}", verdict.title, verdict.observed));
     let state = match record.status {
         RunStatus::Succeeded => State::Succeeded,
         RunStatus::Failed => State::Failed,

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 const QUARANTINES: usize = 100;
 
 const NO_RUNS_IN_CLUSTER: &str = "Nothing has run in your herds yet, or you cannot `read:runs`.";
-const NO_RUNS_IN_LOG: &str = "Nothing has run yet. Use `runi run`, and then `runi docs build` again.";
+const NO_RUNS_IN_LOG: &str = "Nothing has run yet. Use `runi run`, and then `runi dashboard --out DIR` again.";
 
 /// With a sink, only its rows count as written.
 pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {

@@ -178,7 +178,7 @@ impl ClusterService {
         self.0.barn.catch_up().await.map_err(status)?;
         if let Some((deployment, plan)) = self.unchanged(&artifact, &environment, keep_drift)? {
             self.require_reader(&caller, &deployment).await?;
-            return self.shown(plan, &caller);
+            return self.shown(plan, &deployment, &caller);
         }
         let Comparison { declared, known, mut plan, .. } = self.compare(&artifact, &environment, keep_drift).await?;
         self.require_reader(&caller, &declared.deployment).await?;
@@ -189,11 +189,11 @@ impl ClusterService {
         }
         self.0.check_overrides(&declared.deployment, known.as_ref()).await?;
         plan.demands = self.demanded(&plan, known.as_ref())?;
-        self.shown(plan, &caller)
+        self.shown(plan, &declared.deployment, &caller)
     }
 
     /// Hides the names of scenarios that the caller may not see. It cannot apply such a plan anyway.
-    fn shown(&self, mut plan: api::Plan, caller: &Caller) -> Answer<api::Plan> {
+    fn shown(&self, mut plan: api::Plan, deployment: &Deployment, caller: &Caller) -> Answer<api::Plan> {
         let herds: BTreeSet<String> = plan.actions.iter().map(|action| action.herd.clone()).collect();
         for herd in herds {
             if !self.can(caller, Permission::ReadRuns, &herd)? {
@@ -202,7 +202,7 @@ impl ClusterService {
             }
         }
         plan.overrides = self.shown_overrides(&plan.workspace, &plan.environment, caller)?;
-        Ok(Response::new(plan))
+        Ok(self.missing_secrets(caller, deployment)?.answer(plan))
     }
 
     pub(super) async fn apply_plan(&self, request: Request<api::ApplyRequest>) -> Answer<api::ApplyResponse> {

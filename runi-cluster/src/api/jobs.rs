@@ -50,7 +50,11 @@ impl ClusterService {
         }
         let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
         let deployed = deployment_key(workspace, &environment);
-        let unknown = || Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`"));
+        let unknown = || {
+            Status::not_found(format!(
+                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
+            ))
+        };
         let (deployment, revision) = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?.ok_or_else(unknown)?;
         let (herd, scenario) = match &asked.replay {
             Some(api::Replay { scenario, .. }) => {

@@ -7,7 +7,6 @@ mod catalog;
 mod cost;
 mod deployments;
 mod evidence;
-mod herds;
 mod jobs;
 mod logins;
 mod machines;
@@ -19,6 +18,7 @@ mod runs;
 mod schedules;
 mod secrets;
 mod tokens;
+mod warnings;
 
 pub(crate) use accounts::is_name;
 pub(crate) use agents::AgentsService;

@@ -107,7 +107,11 @@ impl ClusterService {
         let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
         self.0.barn.catch_up().await.map_err(status)?;
         let deployed = deployment_key(&workspace, &environment);
-        let missing = || Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`"));
+        let missing = || {
+            Status::not_found(format!(
+                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
+            ))
+        };
         let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
         let (deployment, revision) = found.filter(|(deployment, _)| !deployment.scenarios.is_empty()).ok_or_else(missing)?;
         self.require_developer(&caller, &deployment).await?;

@@ -139,8 +139,11 @@ impl ClusterService {
         }
         let deployed = deployment_key(&workspace, &environment);
         let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
-        let (deployment, revision) =
-            found.ok_or_else(|| Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`")))?;
+        let (deployment, revision) = found.ok_or_else(|| {
+            Status::not_found(format!(
+                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
+            ))
+        })?;
         let named = || scenarios.iter().map(|name| name.strip_suffix('+').unwrap_or(name));
         if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
             let visible =

@@ -121,7 +121,13 @@ impl Log {
         config.wal.chunk_max_size = Some(FILE_SIZE);
         config.wal.flush_batch_wait = Some(BATCH_TIME);
         config.log_cache_capacity = Some(FILE_SIZE);
-        Ok(Self { entries: Arc::new(Mutex::new(raft_log::RaftLog::open(Arc::new(config))?)), disk })
+        let entries = raft_log::RaftLog::open(Arc::new(config)).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => {
+                io::Error::new(error.kind(), "another process has locked this state; for another machine on this host, add `--state DIR`")
+            }
+            _ => error,
+        })?;
+        Ok(Self { entries: Arc::new(Mutex::new(entries)), disk })
     }
 
     /// Whether it has a vote, and all entries after the last one that the state has. A member that has got a copy of the state from another one has

@@ -142,7 +142,7 @@ fn accepts(parsed: &ParsedFiles, item: &Item) -> Option<Vec<(Accept, Place)>> {
     })
 }
 
-/// The changed `[compatibility]` settings. Also adds the texts of `Runi.toml` to the diff.
+/// The changed settings. Also adds the texts of their files to the diff.
 pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
     let changes = policy::compare(pair);
     if changes.is_empty() {
@@ -150,6 +150,8 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
     }
     for (texts, side) in [(&mut diff.sources_before, &pair.base), (&mut diff.sources_after, &pair.head)] {
         texts.extend(side.manifest_text.clone().map(|text| (manifest::FILE.to_owned(), text)));
+        let spans = changes.iter().flat_map(|change| change.before.iter().chain(&change.after)).filter(|span| span.path != manifest::FILE);
+        texts.extend(spans.filter_map(|span| Some((span.path.clone(), String::from_utf8(side.tree.read(&span.path).ok()?).ok()?.into()))));
     }
     let path: Arc<str> = manifest::FILE.into();
     let paths = [Some(Arc::clone(&path)), Some(path)];

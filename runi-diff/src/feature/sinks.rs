@@ -9,6 +9,7 @@ use runi_lang::ast::{Scenario, Sink, SinkRoute, Source};
 use runi_lang::check::normalize_path;
 use runi_model::compatibility::Verdict;
 use runi_model::compatibility::rules::{R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017};
+use runi_model::ir::Pipeline;
 use runi_model::sql::Relation;
 
 /// Sinks of the old and the new version that match, by index.
@@ -100,9 +101,21 @@ fn later_cases(cases: &[Case<'_>], at: usize) -> Vec<String> {
     later.map(|case| case.sink.base_name()).collect()
 }
 
-/// The normalized path, the table or the topic of a sink.
+/// The normalized path of a sink, and its table or its topic.
 fn target(sink: &Sink) -> Option<String> {
-    sink.args.text("path").map(normalize_path).or_else(|| sink.args.text("table").or_else(|| sink.args.text("topic")).map(str::to_owned))
+    let name = sink.args.text("table").or_else(|| sink.args.text("topic")).map(str::to_owned);
+    sink.args.text("path").map(normalize_path).into_iter().chain(name).reduce(|path, name| format!("{path}/{name}"))
+}
+
+/// The addresses of a sink in both plans, if it has another connection that leads elsewhere.
+fn moved_by_connection(cx: &Comparison<'_>, sinks: [&Sink; 2]) -> Option<[Option<String>; 2]> {
+    let address = |plan: Option<&Pipeline>, sink: &Sink| {
+        let node = plan?.sinks.iter().find(|node| node.origin.offset == u32::from(sink.range.start()))?;
+        Some(node.location.path.clone())
+    };
+    let ([old, new], [old_plan, new_plan]) = (sinks, cx.plans);
+    let (before, after) = (address(old_plan, old)?, address(new_plan, new)?);
+    (old.args.text("connection") != new.args.text("connection") && before != after).then_some([Some(before), Some(after)])
 }
 
 type SinkComparison<'a> = &'a dyn Fn(&Sink, &Sink) -> bool;
@@ -139,12 +152,12 @@ fn delivery(cx: &mut Comparison<'_>, (old_scenario, old): (&Scenario, &Sink), (n
     {
         after.clone_from(before);
     }
+    let [old_target, new_target] = moved_by_connection(cx, [old, new]).unwrap_or_else(|| [target(old), target(new)]);
     let mut report = |rule, message| {
         cx.report(rule, &name, message, Some(old.range), Some(new.range));
     };
     // Without `name=`, the contract names the sink, so the name may change with the contract.
     let is_named = |sink: &Sink| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
-    let (old_target, new_target) = (target(old), target(new));
     if old_target != new_target {
         let written =
             |target: &Option<String>| target.as_ref().map_or_else(|| "an unknown target".to_owned(), |target| format!("`{target}`"));
@@ -152,7 +165,10 @@ fn delivery(cx: &mut Comparison<'_>, (old_scenario, old): (&Scenario, &Sink), (n
     } else if old_name != name && (is_named(old) || is_named(new)) {
         report(&R010, format!("the sink `{old_name}` was renamed to `{name}`"));
     }
-    let format = |sink: &Sink| sink.args.text("type").unwrap_or_default().to_owned();
+    let format = |sink: &Sink| match sink.args.text("type").unwrap_or_default() {
+        "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
+        other => other.to_owned(),
+    };
     if format(old) != format(new) {
         report(&R004, format!("the format of the sink `{name}` is now `{}`, was `{}`", format(new), format(old)));
     }

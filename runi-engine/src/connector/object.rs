@@ -139,6 +139,12 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Engin
     // Of two equal names, the last one counts.
     let settings = std::env::vars().filter(|(name, _)| is_setting(name)).chain(known.settings.resolved()?);
     let mut settings: Vec<(String, String)> = settings.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+    if let Some((name, _)) = settings.iter().find(|(name, value)| !is_sendable(name, value)) {
+        let name = name.to_ascii_uppercase();
+        return Err(failed(format!(
+            "the setting `{name}` is not valid in a request; look for a line break, a blank or a missing `https://`"
+        )));
+    }
     // The library prefers the token of the run, which every run in a cluster has.
     if settings.iter().any(|(name, _)| name == "azure_client_secret") {
         settings.retain(|(name, _)| name != "azure_federated_token_file");
@@ -151,6 +157,19 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Engin
         known.buckets.insert(bucket, Arc::clone(&store));
     }
     Ok((store, path(found)?))
+}
+
+/// The library panics if it cannot put a setting into an address or a header.
+fn is_sendable(name: &str, value: &str) -> bool {
+    let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte));
+    match name {
+        "aws_endpoint" | "aws_endpoint_url" | "aws_endpoint_url_s3" | "azure_endpoint" | "azure_storage_endpoint" => {
+            value.is_empty() || is_plain && value.contains("://") && Url::parse(value).is_ok()
+        }
+        _ if ["_region", "_account_name"].iter().any(|end| name.ends_with(end)) => is_plain,
+        _ if ["_key_id", "_token"].iter().any(|end| name.ends_with(end)) => !value.contains(|c: char| c.is_control() || !c.is_ascii()),
+        _ => true,
+    }
 }
 
 /// As `object_store::parse_url_opts`, but all connections belong to one runtime. Otherwise, a request could get a connection whose runtime is

@@ -7,10 +7,14 @@ use runi_state as state;
 use runi_state::UserKey;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::Read;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// The maximum size of a file with a secret, in bytes.
+const MAX_FILE: u64 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SecretOrigin {
@@ -122,7 +126,11 @@ pub(crate) fn read_secret(reference: &str, origin: Option<&SecretOrigin>, root: 
         },
         Some(SecretOrigin::File(path)) => {
             let path = root.join(path);
-            let text = std::fs::read(&path).map_err(|error| fail(format!("`{}` cannot be read: {error}", path.display())))?;
+            let mut text = Zeroizing::new(Vec::new());
+            let read = std::fs::File::open(&path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut text));
+            if read.map_err(|error| fail(format!("`{}` cannot be read: {error}", path.display())))? as u64 > MAX_FILE {
+                return Err(fail(format!("`{}` is larger than 1 MiB", path.display())));
+            }
             text.trim_ascii_end().to_vec()
         }
         Some(SecretOrigin::Generated) => generated(reference, root, &fail)?,

@@ -69,6 +69,8 @@ pub(crate) struct TableState {
     /// The ID of its position.
     pub(crate) position: i64,
     pub(crate) has_rows: bool,
+    /// Whether the sink has a column that the table does not have yet.
+    pub(crate) lacks_columns: bool,
 }
 
 /// What a sink does with its rows.
@@ -114,11 +116,12 @@ impl Batch {
     /// # Errors
     /// A sentence for the user, if rows would be doubled or missing.
     pub(crate) fn decide(&self, sink: &str, mode: &WriteMode, again: bool, table: TableState) -> Result<Decision, &'static str> {
-        let TableState { last, position, has_rows } = table;
+        let TableState { last, position, has_rows, lacks_columns } = table;
         let is_append = *mode == WriteMode::Append;
-        if let Some(PositionChange { refilled, is_idle, .. }) = &self.position {
+        if let Some(PositionChange { refilled, is_idle, found, .. }) = &self.position {
             if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
-                return Ok(Decision::Skip);
+                // Readers expect a new field of the contract, also on a day without rows. Another run may have added it just now.
+                return Ok(if lacks_columns && found.get(sink) == Some(&position) { Decision::Write } else { Decision::Skip });
             }
             if is_append && has_rows && position != NO_POSITION && refilled.contains(sink) {
                 return Err(
@@ -138,7 +141,8 @@ impl Batch {
             if *start == NO_POSITION && is_append && !again && last.is_some_and(|last| !last.has_same_inputs) {
                 return Err(
                     "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
-                            same inputs as the last of them, or with `--again` to add all rows",
+                            same inputs as the last of them, or with `--again` to add all rows; if a database has restored only this \
+                            table, also restore the positions that Runi keeps there",
                 );
             }
         }

@@ -144,7 +144,13 @@ impl Sink {
             name: self.args.text("name"),
             is_quarantine: self.route == SinkRoute::Invalid,
             contract: self.args.text("contract"),
-            target: self.args.text("table").or_else(|| self.args.text("path")).or_else(|| self.args.text("topic")),
+            // A table can begin with its schema.
+            target: self
+                .args
+                .text("table")
+                .and_then(|table| table.rsplit('.').next())
+                .or_else(|| self.args.text("path"))
+                .or_else(|| self.args.text("topic")),
         }
     }
 }

@@ -136,6 +136,7 @@ impl<'a> Ctx<'a> {
         match self.engine.expr(&sql.text, input, bindings) {
             Ok(typed) => {
                 self.impossible_comparisons(sql, &typed.impossible_comparisons);
+                super::interval::check_zones(self, sql, input.columns.iter(), bindings);
                 Some(typed)
             }
             Err(errors) => {
@@ -168,6 +169,7 @@ impl<'a> Ctx<'a> {
         match self.engine.query(&sql.text, views, bindings) {
             Ok(typed) => {
                 self.impossible_comparisons(sql, &typed.impossible_comparisons);
+                super::interval::check_zones(self, sql, views.iter().flat_map(|(_, view)| view.columns.iter()), bindings);
                 Some(typed)
             }
             Err(errors) => {

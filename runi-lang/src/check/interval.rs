@@ -1,13 +1,18 @@
 //! Scenarios that work by hour, day or month. Their paths and values are complete only when they run.
 
+use super::ctx::Ctx;
 use super::location::{Endpoint, Mode};
 use super::scenario::ScenarioChecker;
 use super::since::Since;
 use crate::ast::Scenario;
+use crate::ast::Sql;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::connector_argument;
-use runi_model::diagnostics::sinks::{overwritten_interval, overwritten_rows};
+use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows};
 use runi_model::interval::Interval;
+use runi_model::schema::Column;
+use runi_model::sql::{Binding, Bindings, token_form};
+use runi_model::types::DataType;
 
 /// The variables of an interval.
 pub(crate) const BOUNDS: [&str; 2] = ["start", "end"];
@@ -58,4 +63,26 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoin
             "choose the rows with `$start` and `$end`, or the files with `${start}` in the path; or remove `@interval`",
         ));
     }
+}
+
+/// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that has another zone than UTC.
+pub(crate) fn check_zones<'c>(ctx: &Ctx<'_>, sql: &Sql, columns: impl Iterator<Item = &'c Column>, bindings: &Bindings) {
+    if !bindings.iter().any(|(name, value)| BOUNDS.contains(&name.as_str()) && matches!(value, Binding::Value { ty: DataType::Date, .. })) {
+        return;
+    }
+    let text = token_form(&sql.text);
+    let tokens: Vec<&str> = text.split('\u{1f}').collect();
+    let mut zoned = columns.filter_map(|column| match &column.ty {
+        DataType::Timestamp { zone: Some(zone), .. } if zone != "UTC" => Some((&column.name, zone)),
+        _ => None,
+    });
+    let warning = zoned.find_map(|(name, zone)| {
+        let bound = tokens.windows(3).find_map(|tokens| match *tokens {
+            [column, "<" | "<=" | ">" | ">=" | "between", bound @ ("$start" | "$end")]
+            | [bound @ ("$start" | "$end"), "<" | "<=" | ">" | ">=", column] => (column.trim_matches('"') == name).then_some(bound),
+            _ => None,
+        })?;
+        Some(local_day(ctx.place(sql.range), name, zone, bound))
+    });
+    warning.into_iter().for_each(|warning| ctx.emit(warning));
 }

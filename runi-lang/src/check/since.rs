@@ -1,7 +1,7 @@
 //! `since=` of a source: it reads only what no successful run has read. `since=last` means new files or new versions of a table, and
 //! `since=COLUMN` rows with a greater value than all earlier ones.
 
-use super::column::{find, names};
+use super::column::{TracedColumn, find, names};
 use super::location::{Endpoint, Mode};
 use super::rows::TypedRows;
 use super::scenario::ScenarioChecker;
@@ -9,9 +9,10 @@ use super::steps::rows_node;
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
+use runi_model::diagnostics::sinks::{partial_rows, since_date};
 use runi_model::ir::{RowAction, SINCE};
 use runi_model::scalar::Duration;
-use runi_model::sql::{Binding, quote_name};
+use runi_model::sql::{Binding, Influence, quote_name};
 use runi_model::types::DataType;
 
 /// The value of `since=`.
@@ -59,6 +60,9 @@ impl ScenarioChecker<'_, '_> {
             self.ctx.emit(connector_argument(since.place.clone(), message, help));
             return;
         }
+        if ty == DataType::Date && since.lookback.is_none() {
+            self.ctx.emit(since_date(since.place.clone(), &since.name));
+        }
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
         let rows = TypedRows { actions: vec![RowAction::KeepWhere(condition)], ..TypedRows::default() };
         let (name, cols, input) = (format!("{}#{SINCE}", view.name), view.cols.clone(), view.node);
@@ -70,11 +74,26 @@ impl ScenarioChecker<'_, '_> {
     }
 }
 
-/// Reports a sink that would add the same rows again.
-pub(crate) fn check_sink(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, place: &Place) {
+/// Reports a sink that would add the same rows again, or lose earlier ones.
+pub(crate) fn check_sink(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, cols: &[TracedColumn], place: &Place) {
     let reads_again = |source: &Endpoint| matches!(&source.since, Some(Since::Column(column)) if column.lookback.is_some());
     if endpoint.mode == Mode::Append && checker.endpoints.iter().any(reads_again) {
         let message = "a source has `lookback=`, so it reads some rows again, and this sink would add them twice";
         checker.ctx.emit(connector_argument(place.clone(), message, "write `mode=merge`, which replaces rows with the same key"));
     }
+    // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows itself.
+    if checker.streaming.is_some() || checker.endpoints.iter().any(|source| source.previous) {
+        return;
+    }
+    let warning = checker.endpoints.iter().zip(&checker.views).find_map(|(source, view)| {
+        let is_aggregate = |col: &&TracedColumn| {
+            col.origins.iter().any(|(origin, how)| origin.view == view.name && how.influence == Influence::Aggregation)
+        };
+        match (endpoint.mode, source.since.as_ref()?) {
+            (Mode::Replace, Since::Last) => Some(partial_rows(place.clone(), &view.name, None)),
+            (Mode::Merge, _) => Some(partial_rows(place.clone(), &view.name, Some(&cols.iter().find(is_aggregate)?.column.name))),
+            _ => None,
+        }
+    });
+    warning.into_iter().for_each(|warning| checker.ctx.emit(warning));
 }

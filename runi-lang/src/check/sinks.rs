@@ -256,7 +256,9 @@ fn check_sink(
     checker.require_key(&endpoint);
     let is_quarantine = sink.route == SinkRoute::Invalid;
     interval::check_kept_rows(checker, &endpoint, &place);
-    since::check_sink(checker, &endpoint, &place);
+    if !is_quarantine {
+        since::check_sink(checker, &endpoint, cols.as_deref().unwrap_or_default(), &place);
+    }
     let contract = sink.args.named("contract");
     if let Some(contract) = contract.filter(|_| is_quarantine) {
         let message = "the quarantine has a fixed schema, so its sink takes no contract";

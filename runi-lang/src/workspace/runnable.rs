@@ -1,12 +1,17 @@
 //! Decides which of the selected scenarios may run.
 
+use super::files::Role;
 use super::{Report, Workspace};
 use crate::check::ScenarioFacts;
 use crate::select::SelectError;
 use runi_model::diagnostic::Diagnostic;
-use runi_model::diagnostics::workspace::{MISSING_PATH, MISSING_SECRET, unreadable_file};
+use runi_model::diagnostics::contracts::SOURCE_WITHOUT_CONTRACT;
+use runi_model::diagnostics::names::{CONNECTOR_ARGUMENT, UNKNOWN_CONNECTOR, UNKNOWN_CONTRACT, UNKNOWN_VARIABLE};
+use runi_model::diagnostics::syntax;
+use runi_model::diagnostics::workspace::{DUPLICATE_CONTRACT, MISSING_PATH, MISSING_SECRET, UNREADABLE_FILE, unreadable_file};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 /// The selected scenarios, and the errors that prevent them from running.
@@ -42,12 +47,20 @@ fn is_missing(error: &Diagnostic) -> bool {
     [MISSING_PATH.id, MISSING_SECRET.id].contains(&error.code.as_str())
 }
 
+/// Whether the error can leave the contract or the place of a source or a sink unknown. Then nothing tells that this data is sensitive, so another
+/// scenario could read it without its labels (E0504).
+fn can_hide_labels(error: &Diagnostic) -> bool {
+    let of_files = [&UNREADABLE_FILE, &DUPLICATE_CONTRACT];
+    let of_tags = [&UNKNOWN_CONTRACT, &SOURCE_WITHOUT_CONTRACT, &UNKNOWN_CONNECTOR, &CONNECTOR_ARGUMENT, &UNKNOWN_VARIABLE];
+    syntax::ALL.iter().chain(&of_files).chain(&of_tags).any(|code| code.id == error.code)
+}
+
 impl Workspace {
     /// Finds the errors in `report` that prevent the selected scenarios from running. Without selectors, all scenarios are selected.
     ///
     /// An error in another team's feature does not stop a valid scenario. Only errors in files that the selection uses count: its features,
     /// the contracts and steps that they use directly or indirectly, and its herds. With `keep_going`, missing files and secrets do not count
-    /// either, because they stop only the scenarios that need them.
+    /// either, because they stop only the scenarios that need them. An error that can hide which data is sensitive always counts.
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
@@ -85,10 +98,13 @@ impl Workspace {
         let is_complete = pipelines.len() + drafts.len() == selected.len();
         // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
         let used_files = (!all_errors && is_complete).then(|| self.used_files(&features));
+        let has_other_labels = LazyCell::new(|| self.may_have_labels_outside(&features, report));
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {
                 let mut labels = diagnostic.labels.iter();
-                used_files.contains(&diagnostic.place.path) || labels.any(|label| features.contains(label.place.path.as_str()))
+                used_files.contains(&diagnostic.place.path)
+                    || can_hide_labels(diagnostic) && *has_other_labels
+                    || labels.any(|label| features.contains(label.place.path.as_str()))
             })
         };
         let counts = |diagnostic: &&Diagnostic| diagnostic.is_error() && !(keep_going && is_missing(diagnostic));
@@ -97,6 +113,15 @@ impl Workspace {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
         Runnable { pipelines, errors, is_complete, drafts }
+    }
+
+    /// Whether another feature than these could say that some data is sensitive.
+    fn may_have_labels_outside(&self, features: &BTreeSet<&str>, report: &Report) -> bool {
+        let is_other_feature = |path: &str| Role::of(path) == Some(Role::Feature) && !features.contains(path);
+        let is_in_contract = |error: &Diagnostic| can_hide_labels(error) && Role::of(&error.place.path) == Some(Role::Contract);
+        let has_labels = || self.contracts().iter().any(|entry| !entry.binding.contract.sensitive_fields().is_empty());
+        let mut paths = self.files.keys().map(|path| &**path).chain(report.diagnostics.iter().map(|found| found.place.path.as_str()));
+        paths.any(is_other_feature) && (report.diagnostics.iter().any(is_in_contract) || has_labels())
     }
 
     /// The error for a file that has not changed since its last check, but cannot be read any more.

@@ -23,6 +23,12 @@ codes! {
     NULL_MASK_REQUIRED = "E0407", "null-mask-required", Error;
     /// Each interval of a scenario writes to the same file.
     OVERWRITTEN_INTERVAL = "E0408", "overwritten-interval", Error;
+    /// A sink replaces rows by what a run has made from only the new ones.
+    PARTIAL_ROWS = "W0409", "partial-rows", Warning;
+    /// `since=` with a date misses the later rows of the same day.
+    SINCE_DATE = "W0410", "since-date", Warning;
+    /// A timestamp with a zone is compared with the day of an interval, which is in UTC.
+    LOCAL_DAY = "W0411", "local-day", Warning;
 }
 
 /// `known` are the columns that reach the sink; `declared` is the place of the field.
@@ -84,6 +90,38 @@ pub fn overwritten_rows(place: Place, path: &str) -> Diagnostic {
     Diagnostic::new(&OVERWRITTEN_INTERVAL, place, format!("each run would replace the rows of earlier ones in `{path}`"))
         .with_label("a source has `since=`, so a run only has new rows")
         .with_help("add the rows to a table: `type=delta, mode=append`")
+}
+
+/// `aggregate` is a column that is computed over many rows.
+#[must_use]
+pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diagnostic {
+    let (message, help) = match aggregate {
+        Some(column) => (
+            format!("`{column}` is computed from only the new rows, and replaces its earlier value"),
+            "append the new rows to a table, and aggregate all of its rows in another scenario",
+        ),
+        None => (
+            "a late file would replace the earlier rows with the same values in `by=`".to_owned(),
+            "write `mode=append` or `mode=merge`; or, if each file has all of these rows, write `partial-rows = \"allow\"` under `[lints]`",
+        ),
+    };
+    Diagnostic::new(&PARTIAL_ROWS, place, message)
+        .with_label(format!("`{source}` has `since=`, so a run only has new rows"))
+        .with_help(help)
+}
+
+#[must_use]
+pub fn since_date(place: Place, column: &str) -> Diagnostic {
+    Diagnostic::new(&SINCE_DATE, place, format!("`{column}` is a date, so later rows of a day that a run has seen are never read"))
+        .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
+}
+
+/// `bound` is `$start` or `$end`.
+#[must_use]
+pub fn local_day(place: Place, column: &str, zone: &str, bound: &str) -> Diagnostic {
+    Diagnostic::new(&LOCAL_DAY, place, format!("beside `{column}`, `{bound}` means midnight in `{zone}`, but intervals are in UTC"))
+        .with_label("some of these rows can arrive after their day is done")
+        .with_help(format!("write `at_time_zone(cast({bound} as timestamp), 'UTC')` instead of `{bound}`"))
 }
 
 #[must_use]

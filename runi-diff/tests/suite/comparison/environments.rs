@@ -70,3 +70,41 @@ fn the_destinations_of_alerts_count_in_each_environment() {
     let wanted = "V025 `out/alerts.jsonl` no longer gets alerts on `invalid`, in the environment `prod`";
     assert_eq!(to_review(&edited(["", ""], moved)), [wanted]);
 }
+
+#[test]
+fn settings_that_no_plan_has_are_compared() {
+    let manifest = format!(
+        "{MANIFEST}[env.prod.stores]\nAWS_REGION = \"a\"\n[env.prod.connections.db]\nurl = \"postgres://u@db/a\"\n[env.al]\noutputs = \"al\"\n[env.al.alerts]\ndesk = \"a.jsonl\"\n"
+    );
+    let herd = "name = \"fin\"\n[approvals]\nrequired = 2\n[isolation]\nnetwork = false\n";
+    for (from, to, wanted) in [
+        ("REGION = \"a", "REGION = \"b", "P004 the settings of the environment `prod` changed: `stores.AWS_REGION`"),
+        ("u@db", "admin@db", "P004 the settings of the environment `prod` changed: `connections.db`"),
+        ("required = 2", "required = 0", "P004 the settings of the herd `fin` changed: `approvals`"),
+        ("network = false", "network = true", "P004 the settings of the herd `fin` changed: `isolation`"),
+        ("outputs = \"al\"\n", "", "R003 its outputs now go to the paths of the sinks instead of `al`, in the environment `al`"),
+    ] {
+        let files = |manifest, herd| {
+            [("contracts/all.contract", CONTRACTS), ("features/trades.dsl", FEATURE), ("Runi.toml", manifest), ("herds/fin.herd", herd)]
+        };
+        assert_eq!(to_review(&diff(&files(&manifest, herd), &files(&manifest.replace(from, to), &herd.replace(from, to)))), [wanted]);
+    }
+}
+
+#[test]
+fn a_sink_that_writes_elsewhere_or_otherwise_breaks_its_consumers() {
+    let manifest = "[env.dev.connections.a]\nurl = \"kafka://a:1\"\nregistry = \"http://r\"\n[env.dev.connections.b]\nurl = \"kafka://b:1\"\n[env.prod]\nbase = \"dev\"\n[env.prod.vars]\nx = 1\n";
+    let topic = "type=kafka, connection=a, topic=t, format=json";
+    for (sink, from, to, rule) in [
+        ("type=sqlite, path=\"a.db\", table=a", "table=a", "table=b", "R003"),
+        (topic, "connection=a", "connection=b", "R003"),
+        (topic, "format=json", "format=avro", "R004"),
+        ("type=delta, path=\"t\", mode=append", "x = 1", "x = 1\n[env.prod.sinks.brief]\nmode = \"overwrite\"\npath = \"u\"", "R007"),
+    ] {
+        let feature = FEATURE.replace("type=csv, path=\"out/brief.csv\"", sink).replace("  @alert(on=invalid, to=desk)\n", "");
+        let manifest = if rule == "R007" { manifest } else { manifest.split("[env.prod]").next().unwrap() };
+        let files = |feature, manifest| [("contracts/all.contract", CONTRACTS), ("features/trades.dsl", feature), ("Runi.toml", manifest)];
+        let found = to_review(&diff(&files(&feature, manifest), &files(&feature.replace(from, to), &manifest.replace(from, to))));
+        assert_eq!(found.iter().filter(|finding| finding.starts_with(rule)).count(), 1, "{to}: {found:#?}");
+    }
+}

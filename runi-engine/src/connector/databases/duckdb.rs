@@ -4,7 +4,7 @@
 //! its own. The file is attached to an empty database, so that its macros cannot replace functions.
 
 use super::session::{
-    Access, Column, DUPLICATE, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, literal, refused, texts,
+    Access, Column, DUPLICATE, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, refused, texts,
 };
 use super::site::JOURNALS;
 use super::values;
@@ -14,6 +14,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType as ArrowType;
 use runi_model::ir::TableName;
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::{DataType, TimeUnit};
 use std::fs::File;

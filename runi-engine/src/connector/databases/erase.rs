@@ -1,7 +1,7 @@
 //! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so that no value gets into the log of a server.
 
 use super::claim::Claim;
-use super::session::{Access, Column, LOAD, Session, literal, refused};
+use super::session::{Access, Column, LOAD, Session, refused};
 use super::site::Address;
 use super::state::{self, State};
 use super::{Shared, read, spelling};
@@ -9,6 +9,7 @@ use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, StringBuilder};
 use runi_model::ir::System;
+use runi_model::sql::literal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;

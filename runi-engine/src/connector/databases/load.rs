@@ -132,7 +132,8 @@ impl Load {
                 [&last.identity, &batch.identity].map(|identity| identity.as_ref().map(|it| (&it.inputs, &it.scenario)).unzip());
             LastBatch { has_same_inputs: old.0 == new.0, has_same_scenario: old.1 == new.1 }
         });
-        let stored = TableState { last: compared, position: position.unwrap_or(NO_POSITION), has_rows };
+        // The table has got its new columns already.
+        let stored = TableState { last: compared, position: position.unwrap_or(NO_POSITION), has_rows, lacks_columns: false };
         let decision = batch.decide(sink, &self.changes.mode, self.again, stored).map_err(refused)?;
         (found.is_unchanged, found.replaces) = (decision == Decision::Skip, decision == Decision::ReplaceLast);
         if let Some(last) = last.filter(|_| found.replaces && !self.again)

@@ -1,7 +1,7 @@
 //! Reads a table. One query copies its rows to a local file, so the database is only locked for as long as this takes, and a run that reads
 //! the source twice gets the same rows.
 
-use super::session::{Access, Column, LOAD, Relation, Session, Values, literal};
+use super::session::{Access, Column, LOAD, Relation, Session, Values};
 use super::site::{Address, Site};
 use super::{Shared, in_use, spelling, values};
 use crate::connector::{Blob, DataFile, ReadAt};
@@ -13,6 +13,7 @@ use arrow::array::{AsArray, Date32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, TimeUnit};
 use runi_model::ir::Compression;
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

@@ -258,10 +258,6 @@ pub(super) fn has_row(session: &mut dyn Session, from: &str) -> io::Result<bool>
     Ok(number(session, &format!("select 1 from {from} limit 1"))?.is_some())
 }
 
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 /// Joins what `part` makes of each quoted name with commas.
 pub(super) fn list(names: &[String], part: impl Fn(&str) -> String) -> String {
     names.iter().map(|name| part(&quote_name(name))).collect::<Vec<_>>().join(", ")

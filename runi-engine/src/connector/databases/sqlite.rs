@@ -3,11 +3,11 @@
 //! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, has_row, list, literal, number,
-    refused, texts,
+    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, has_row, list, number, refused, texts,
 };
 use super::values::{self, Value};
 use runi_model::ir::TableName;
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 use rusqlite::config::DbConfig;

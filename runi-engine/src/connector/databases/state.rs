@@ -1,10 +1,11 @@
 //! Runi's own tables in a database: the log of loads, the positions of sinks, and the notes of intervals.
 
-use super::session::{Session, has_row, literal, number, texts};
+use super::session::{Session, has_row, number, texts};
 use super::site::Address;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_model::record::BatchRecord;
+use runi_model::sql::literal;
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -108,7 +108,10 @@ impl Load {
         // Earlier versions have logged the loads under the name of the sink.
         let named = state::series(&batch.series, &format!("{}{}", self.sink, if batch.identity.is_some() { "" } else { "/other" }));
         (self.inputs, self.scenario) = batch.identity.clone().map(|identity| (identity.inputs, identity.scenario)).unzip();
-        self.is_new = self.hold(session)?.is_none();
+        let target = self.hold(session)?;
+        self.is_new = target.is_none();
+        let lacks_columns =
+            columns::compare(&self.columns, target.as_ref()).is_ok_and(|columns| columns.iter().any(|column| column.is_new));
         (self.before, self.before_in_series) = self.last(session)?;
         let positions = state::series(&batch.series, "");
         let position = if batch.position.is_some() { state::position(session, &self.table, &positions, "id")? } else { None };
@@ -136,7 +139,7 @@ impl Load {
             Ok((batch, earlier))
         });
         let last = last.transpose().map_err(failed)?.filter(|(_, earlier)| has_rows || earlier.rows == 0);
-        let found = TableState { last: last.map(|(last, _)| last), position: position.unwrap_or(NO_POSITION), has_rows };
+        let found = TableState { last: last.map(|(last, _)| last), position: position.unwrap_or(NO_POSITION), has_rows, lacks_columns };
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
         match decided.map_err(|why| EngineError::sink(&self.sink, why))? {
             Decision::Skip => self.is_unchanged = true,

@@ -26,6 +26,7 @@ use crate::sink::{Ending, SinkSpec};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use read::Snapshot;
 use runi_model::ir::{Format, Location, TableName, database};
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use session::Session;
 use state::STATE;
@@ -125,10 +126,6 @@ impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}.{}", quote_name(&self.schema), quote_name(&self.name))
     }
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 impl Connector for Postgres {

@@ -81,6 +81,8 @@ impl Session {
         if let Some(password) = password {
             config.password(password.as_slice());
         }
+        // The library limits only the first step, but the system of a server that hangs still accepts connections.
+        let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
         let connect = async move {
             let (client, connection) = config.connect(Connect(encryption)).await?;
             tokio::spawn(async move {
@@ -90,11 +92,14 @@ impl Session {
             client.batch_execute(SETTINGS).await?;
             Ok(client)
         };
-        let client = wait(connect).map_err(failed)?.map_err(|error: Error| {
+        let late = |_| io::Error::new(ErrorKind::TimedOut, format!("the server has not answered within {} s", limit.as_secs()));
+        let connected = wait(async move { tokio::time::timeout(limit, connect).await }).and_then(|connected| connected.map_err(late));
+        let client = connected.map_err(failed)?.map_err(|error: Error| {
             let error = io_error(&error);
             let text = error.to_string();
             let next = match error.kind() {
                 ErrorKind::PermissionDenied => "; check the user and the password of the connection",
+                _ if text.contains("password missing") => "; set `PGPASSWORD`, or name a secret as `password` of the connection",
                 _ if text.contains("certificate") => "; name the certificate of its authority in the address: `?sslrootcert=/path/ca.pem`",
                 _ => "",
             };

@@ -179,7 +179,9 @@ impl Change {
             None => NO_POSITION,
         };
         let has_rows = found.as_ref().and_then(|found| found.snapshot().ok()).is_some_and(|state| state.log_data().iter().next().is_some());
-        let state = TableState { last: last.map(|(last, _)| last), position, has_rows };
+        let columns = found.as_ref().and_then(|found| found.snapshot().ok()).map(|state| state.schema());
+        let lacks_columns = columns.is_some_and(|columns| self.table.schema.fields().any(|field| columns.field(field.name()).is_none()));
+        let state = TableState { last: last.map(|(last, _)| last), position, has_rows, lacks_columns };
         if let (Some(found), Some((_, commit)), false) = (&found, last, position == NO_POSITION || self.table.again)
             && is_undone(found, &self.marks, commit).await?
         {

@@ -34,7 +34,7 @@ pub const DEFAULT_ENVIRONMENT: &str = "dev";
 pub const DEFAULT_MASK_KEY: &str = "secret://workspace/mask-key";
 /// The default key for `encrypt`.
 pub const DEFAULT_ENCRYPTION_KEY: &str = "secret://workspace/encryption-key";
-/// The supported editions.
+/// The supported editions. The first one is the default, so that a new one changes no workspace.
 pub const EDITIONS: &[&str] = &["2026"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl Default for Manifest {
         let dev = Environment::new(DEFAULT_ENVIRONMENT);
         Self {
             name: "workspace".to_owned(),
-            edition: EDITIONS.last().copied().unwrap_or_default().to_owned(),
+            edition: EDITIONS.first().copied().unwrap_or_default().to_owned(),
             version: None,
             license: None,
             contracts: vec!["contracts".to_owned()],

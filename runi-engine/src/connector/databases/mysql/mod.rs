@@ -3,11 +3,12 @@
 mod connection;
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, list, literal, number, texts,
+    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values, create_rows, list, number, texts,
 };
 use super::values::{self, Value};
 use connection::Connection;
 use runi_model::ir::TableName;
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 use std::io;

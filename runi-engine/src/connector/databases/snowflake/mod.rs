@@ -14,11 +14,12 @@ mod result;
 mod types;
 mod upload;
 
-use super::session::{Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, literal, number, texts};
+use super::session::{Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, number, texts};
 use super::site::Address;
 use crate::connector::LATER;
 use client::{Client, Task, text};
 use runi_model::ir::{SnowflakeUrl, TableName};
+use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Warns of herds that the cluster does not know. They are not refused, because secrets have to be there before the first `runi apply`.
+//! Warns of herds and secrets that the cluster does not have. They are not refused, because people can add them in either order.
 
 use super::people::ClusterService;
 use crate::access::Caller;
@@ -6,6 +6,7 @@ use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::metrics::declared_herds;
 use crate::records::{ALL, DEPLOYMENTS, from_json};
+use crate::secrets::secret_scope;
 use runi_api::WARNING;
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
@@ -27,7 +28,27 @@ impl Warnings {
     }
 }
 
+/// Warnings are headers, whose size is limited.
+const MAX_WARNINGS: usize = 10;
+
 impl ClusterService {
+    /// Has a warning for each secret without which a scenario cannot start, if the caller may list the secrets of its herd.
+    pub(super) fn missing_secrets(&self, caller: &Caller, deployment: &Deployment) -> Result<Warnings, Status> {
+        let references = deployment.scenarios.values().flat_map(|deployed| deployed.secrets.iter().map(move |secret| (deployed, secret)));
+        let needed: BTreeSet<(&str, &str)> = references
+            .filter(|(_, (_, is_created))| !**is_created)
+            .filter_map(|(deployed, (reference, _))| secret_scope(reference, &deployed.herd))
+            .collect();
+        let mut warnings = Vec::new();
+        for (herd, name) in needed {
+            if self.can(caller, Permission::ReadSecrets, herd)? && self.0.secret_value(herd, name).map_err(status)?.is_none() {
+                warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi secret set {herd}/{name}` stores it"));
+            }
+        }
+        warnings.truncate(MAX_WARNINGS);
+        Ok(Warnings(warnings))
+    }
+
     /// Has a warning for each of these herds that no applied workspace has. A herd in which the caller may read nothing looks the same.
     pub(super) fn unknown_herds(&self, caller: &Caller, herds: &[String]) -> Result<Warnings, Status> {
         let mut known: BTreeSet<String> = declared_herds(&self.0.barn).map_err(status)?.into_keys().collect();

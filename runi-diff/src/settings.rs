@@ -1,0 +1,89 @@
+//! Compares the settings of environments, plugins and herds that no plan contains. They decide where runs connect, and who may do what.
+
+use super::change::{Change, FileSpan};
+use super::policy::settings_span;
+use super::request::Pair;
+use super::side::Side;
+use super::text::listed;
+use runi_lang::workspace::files::Role;
+use runi_lang::workspace::{Environment, Herd, herd, plugin};
+use runi_model::compatibility::rules::P004;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A change for each environment, plugin and herd that both versions have, and whose settings differ.
+pub(super) fn compare(pair: &Pair) -> Vec<Change> {
+    let item = pair.workspace_item();
+    let change = |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
+        let message = format!("the settings of {of} changed: {}", listed(&keys));
+        (!keys.is_empty()).then(|| Change { before, after, ..Change::new(&P004, &item, part, message) })
+    };
+    let in_manifest = |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
+    let mut changes = Vec::new();
+    for (name, new) in pair.head.manifest.environments.iter().filter(|(name, _)| pair.environment.as_ref().is_none_or(|only| only == *name))
+    {
+        let keys = pair.base.manifest.environments.get(name).map(|old| of_environment(old, new)).unwrap_or_default();
+        changes.extend(change(format!("env.{name}"), format!("the environment `{name}`"), keys, in_manifest(&format!("env.{name}"))));
+    }
+    if pair.base.manifest.plugins != pair.head.manifest.plugins {
+        let [old, new] = [&pair.base, &pair.head].map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
+        for (old, new) in
+            new.iter().filter_map(|new| Some((&old.iter().find(|old| old.plugin.name == new.plugin.name)?.plugin, &new.plugin)))
+        {
+            // With less of these, its calls can fail. New hosts are reported for the scenarios that use the plugin.
+            let keys = named([
+                ("hosts", old.hosts.iter().any(|host| !new.hosts.contains(host))),
+                ("memory", old.limits.memory > new.limits.memory),
+                ("fuel", old.limits.fuel > new.limits.fuel),
+                ("timeout", old.limits.timeout.ms > new.limits.timeout.ms),
+            ]);
+            let part = format!("plugins.{}", new.name);
+            changes.extend(change(part.clone(), format!("the plugin `{}`", new.name), keys, in_manifest(&part)));
+        }
+    }
+    let mut earlier = changed_herds(pair, &pair.base);
+    for (name, (new, after)) in changed_herds(pair, &pair.head) {
+        let Some((old, before)) = earlier.remove(&name) else { continue };
+        changes.extend(change(format!("herds.{name}"), format!("the herd `{name}`"), of_herd(&old, &new), [Some(before), Some(after)]));
+    }
+    changes
+}
+
+fn named<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
+    keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key.to_owned()).collect()
+}
+
+/// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule of its own.
+fn of_environment(old: &Environment, new: &Environment) -> Vec<String> {
+    let stores = old.stores.keys().chain(new.stores.keys()).filter(|name| old.stores.get(*name) != new.stores.get(*name));
+    let stores: BTreeSet<String> = stores.map(|name| format!("stores.{name}")).collect();
+    let connections = changed(&old.connections, &new.connections).map(|name| format!("connections.{name}"));
+    let secrets = changed(&old.secrets, &new.secrets).filter(|reference| **reference != new.mask_key).cloned();
+    stores.into_iter().chain(connections).chain(secrets).collect()
+}
+
+fn changed<'m, T: PartialEq>(old: &'m BTreeMap<String, T>, new: &'m BTreeMap<String, T>) -> impl Iterator<Item = &'m String> {
+    new.iter().filter(|(name, value)| old.get(*name).is_some_and(|old| old != *value)).map(|(name, _)| name)
+}
+
+/// Masks and the quarantine are a part of plans.
+fn of_herd(old: &Herd, new: &Herd) -> Vec<String> {
+    let secrets = |herd: &Herd| herd.secrets.iter().cloned().collect::<BTreeSet<_>>();
+    named([
+        ("approvals", old.approvals != new.approvals),
+        ("budget", old.budget != new.budget),
+        ("isolation", old.isolation != new.isolation),
+        ("quotas", old.quotas != new.quotas),
+        ("roles", old.roles != new.roles),
+        ("secrets", secrets(old) != secrets(new)),
+    ])
+}
+
+/// By name, because a file may have moved.
+fn changed_herds(pair: &Pair, side: &Side) -> BTreeMap<String, (Herd, FileSpan)> {
+    let read = |path: &String| {
+        let reading = herd::read(path, &String::from_utf8(side.tree.read(path).ok()?).ok()?);
+        let (herd, range) = (reading.herd?, reading.name_range.unwrap_or_default());
+        Some((herd.name.clone(), (herd, FileSpan { path: path.clone(), range })))
+    };
+    pair.changed.iter().filter(|path| Role::of(path) == Some(Role::Herd)).filter_map(read).collect()
+}
