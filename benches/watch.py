@@ -1,4 +1,4 @@
-"""Measures `runi test --watch` from the save to the result: `python benches/watch.py --runi target/release/runi`.
+"""Measures `runi watch` from the save to the result: `python benches/watch.py --runi target/release/runi`.
 
 The goal is 200 ms in a workspace with 1,000 scenarios. Each has an example and a golden, and ten of them share a contract and a reusable step.
 The time ends with the line that sums up the round, after the results of its tests.
@@ -79,9 +79,9 @@ def end_of_round(watcher):
     for line in watcher.stderr:
         if "Tested" in line and " 0 failed" in line:
             return line.strip()
-        if "Tested" in line or "Waiting" in line:
+        if "Tested" in line or "problems" in line:
             raise SystemExit(line)
-    raise SystemExit("`runi test --watch` has stopped")
+    raise SystemExit("`runi watch` has stopped")
 
 
 def main():
@@ -93,7 +93,7 @@ def main():
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory)
         write(root, args.scenarios)
-        command = [args.runi.resolve(), "test", "--watch"]
+        command = [args.runi.resolve(), "watch"]
         with subprocess.Popen(command, cwd=root, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as watcher:
             try:
                 print(f"first round: {end_of_round(watcher)}")

@@ -1,5 +1,5 @@
 // Uses the dashboard as an analyst does: in Chromium, on a desktop and on a phone, and with the keyboard alone. axe checks each page
-// against WCAG 2.2. `.ci/dashboard` runs this. With `RUNI_SCREENSHOTS=DIR`, it stores a picture of each page.
+// against WCAG 2.2. It does the same with the site of `runi docs`. `.ci/dashboard` runs this. With `RUNI_SCREENSHOTS=DIR`, it stores a picture of each page.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -63,13 +63,13 @@ async function open(screen) {
   return page;
 }
 
-async function inspect(page, name) {
+async function inspect(page, name, forbidden = "img, [onclick], body script") {
   await page.evaluate(axe);
   const { violations } = await page.evaluate(() => axe.run({ preload: false, rules: { "target-size": { enabled: true } } }));
   assert.deepEqual(violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0].html} ${nodes[0].failureSummary}`), []);
   const width = page.viewportSize().width;
   assert.ok(await page.evaluate((width) => document.documentElement.scrollWidth <= width, width), `${name} is too wide`);
-  assert.equal(await page.locator("img, [onclick], body script").count(), 0, name);
+  assert.equal(await page.locator(forbidden).count(), 0, name);
   if (process.env.RUNI_SCREENSHOTS) await page.screenshot({ path: path.join(process.env.RUNI_SCREENSHOTS, `${name}.png`), fullPage: true });
 }
 
@@ -127,10 +127,27 @@ async function investigate(page, first) {
 }
 
 runi("run");
-const site = pathToFileURL(runi("docs", "build", "--out", path.join(scratch, "site"))).href;
+const site = pathToFileURL(runi("dashboard", "--out", path.join(scratch, "site"))).href;
 await investigate(await open("desktop"), site);
 assert.equal((await crawl(await open("phone"), site, "files")).length, 6);
 console.log("the site works as files");
+
+const documentation = pathToFileURL(runi("docs")).href;
+for (const screen in SCREENS) {
+  const page = await open(screen);
+  for (const name of ["index", "tutorial", "errors/E0102", "streams"]) {
+    await page.goto(new URL(`${name}.html`, documentation).href);
+    await inspect(page, `docs-${screen}-${path.basename(name)}`, "body script");
+  }
+  await page.keyboard.press("/");
+  await page.keyboard.type("Masking hashes");
+  await page.waitForFunction(() => window.sections);
+  await inspect(page, `docs-${screen}-search`, "body script");
+  const inTerminal = JSON.parse(runi("docs", "Masking", "hashes", "--format", "json")).map(({ address }) => new URL(address.replace(".md", ".html"), documentation).href);
+  assert.deepEqual((await page.$$eval("#results a", (links) => links.map((link) => link.href))).slice(0, inTerminal.length), inTerminal);
+  await Promise.all([page.waitForURL(inTerminal[0]), page.keyboard.press("Enter")]);
+}
+console.log("the documentation works as files, and finds what `runi docs WORDS` finds");
 
 await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
 runi("apply", "--wait");

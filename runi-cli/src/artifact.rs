@@ -63,7 +63,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
         Err(error) => return Err(error.into()),
     };
     for missing in &contents.missing_secrets {
-        shell.status(Tone::Warn, "Cannot run", &format!("{missing} (E0609)"));
+        shell.status(Tone::Warn, "Warning", &format!("{missing}, so only a cluster can run it there (E0609)"));
     }
     contents.missing_data.iter().for_each(|missing| shell.status(Tone::Warn, "Cannot test", missing));
     contents.write(&layout)?;

@@ -1,8 +1,10 @@
 //! The options that all commands have. The arguments of each command are beside its code in `commands`.
 
-use crate::commands::Command;
-use clap::{Args, Parser, ValueEnum};
+use crate::commands::{Command, HEADINGS};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use runi_lang::workspace::FileTree;
+use std::ffi::OsString;
+use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,13 +12,35 @@ use std::sync::Arc;
 #[derive(Debug, Parser)]
 #[command(name = "runi", version, max_term_width = 100, disable_help_subcommand = true, propagate_version = true)]
 #[command(
-    after_help = "Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 interrupted.\nStart with: runi init demo && runi -C demo run"
+    after_help = "Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 interrupted.\n\nStart with: runi init demo && runi -C demo run\nLearn more: runi docs tutorial.md"
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Cli {
+    /// As [`Parser::try_parse_from`], but the help lists the commands below headings, which clap cannot do.
+    pub(crate) fn read(mut arguments: Vec<OsString>) -> Result<Self, clap::Error> {
+        // Clap's own `help` would be in each list of commands.
+        if arguments.get(1).is_some_and(|first| first == "help") {
+            arguments.remove(1);
+            arguments.push("--help".into());
+        }
+        let command = Self::command();
+        let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+        let mut help = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
+            if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == below.get_name()) {
+                let _ = writeln!(help, "\n{header}{heading}:{header:#}");
+            }
+            let _ = writeln!(help, "  {literal}{:11}{literal:#}  {}", below.get_name(), below.get_about().unwrap_or_default());
+        }
+        let command = command.help_template(format!("{help}\n{header}Options:{header:#}\n{{options}}{{after-help}}"));
+        Self::from_arg_matches(&command.try_get_matches_from(arguments)?)
+    }
 }
 
 /// Splits `NAME=VALUE`.
@@ -26,6 +50,7 @@ fn variable(text: &str) -> Result<(String, String), String> {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Run as if started in DIR
     #[arg(short = 'C', long = "directory", value_name = "DIR", global = true)]
@@ -83,6 +108,14 @@ pub(crate) enum DiagnosticFormat {
 pub(crate) enum DataFormat {
     Human,
     Json,
+}
+
+/// The arguments of a command that only prints something.
+#[derive(Debug, Args)]
+pub(crate) struct FormatArgs {
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
 }
 
 #[cfg(test)]

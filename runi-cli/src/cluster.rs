@@ -100,8 +100,12 @@ impl Cluster {
     }
 
     /// The same, but `None` if the cluster does not have what the call is about.
-    pub(crate) fn find<T>(&self, mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>) -> Result<Option<T>, CommandError> {
-        self.call(async |client| match call(client).await {
+    pub(crate) fn find<T>(
+        &self,
+        shell: &Shell,
+        mut call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
+    ) -> Result<Option<T>, CommandError> {
+        self.call_and_warn(shell, async |client| match call(client).await {
             Ok(answer) => Ok(answer.map(Some)),
             Err(status) if status.code() == Code::NotFound => Ok(Response::new(None)),
             Err(status) => Err(status),

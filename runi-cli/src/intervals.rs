@@ -13,7 +13,7 @@ use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::diagnostics::quoted_list;
 use runi_model::graph::Graph;
 use runi_model::interval::{Interval, IntervalUnit};
-use runi_model::ir::Pipeline;
+use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use runi_model::record::{RunRecord, RunStatus};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -140,6 +140,7 @@ impl<'a> Schedule<'a> {
                 let what = plural(skipped.len() as u64, unit.as_str());
                 shell.status(Tone::Note, "Done", &format!("{what} of `{}` before; `--again` runs them anew", pipeline.slug));
             }
+            warn_of_later(pipeline, &missing, &done, shell);
             all.extend(missing.iter().map(|interval| (interval.start(), pipeline.during(*interval))));
             self.repeated.extend(missing.iter().filter_map(|interval| Some(((&*pipeline.slug, *interval), done.get(interval)?.clone()))));
             done.extend(missing.into_iter().map(|interval| (interval, Done { run_id: PLANNED.to_owned(), code: String::new() })));
@@ -199,6 +200,33 @@ impl<'a> Schedule<'a> {
         done.retain(|interval, _| Some(interval.unit) == pipeline.interval);
         Ok(done)
     }
+}
+
+/// Warns if an interval runs after later ones, although their rows depend on this order.
+fn warn_of_later(pipeline: &Pipeline, missing: &[Interval], done: &BTreeMap<Interval, Done>, shell: &Shell) {
+    let is_merged = |sink: &SinkNode| {
+        let mut keys = sink.contract.iter().flat_map(|binding| &binding.contract.keys);
+        matches!(&sink.mode, WriteMode::Replace { by, order: None, .. } if keys.any(|key| key.columns == *by))
+    };
+    let Some(first) = missing.first() else { return };
+    let mut later = done.range(first.next()..).map(|(interval, _)| interval).filter(|interval| missing.binary_search(interval).is_err());
+    let Some((next, last)) = later.next().map(|next| (next, later.next_back().unwrap_or(next))) else { return };
+    let mut again = format!("runi run {} --start {next} --end {last} --again", pipeline.slug);
+    if pipeline.environment != DEFAULT_ENVIRONMENT {
+        again += &format!(" --env {}", pipeline.environment);
+    }
+    let consequence = if pipeline.sources().any(|(_, source)| source.previous) {
+        "which were computed without it; to correct them, delete the outputs, and run all intervals".to_owned()
+    } else if pipeline.sinks.iter().any(|sink| is_merged(sink) || matches!(sink.mode, WriteMode::History { .. })) {
+        format!("and can replace their newer rows; if these have the same keys, `{again}` brings them back")
+    } else {
+        return;
+    };
+    shell.status(
+        Tone::Warn,
+        "Warning",
+        &format!("{first} of `{}` runs after later {}s, {consequence}", pipeline.slug, first.unit.as_str()),
+    );
 }
 
 /// The intervals of a scenario that have succeeded on this machine.

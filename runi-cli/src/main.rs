@@ -2,7 +2,6 @@
 
 mod artifact;
 mod baseline;
-mod changes;
 mod cli;
 mod cluster;
 mod commands;
@@ -27,7 +26,6 @@ mod telemetry;
 mod topics;
 mod workspace;
 
-use clap::Parser;
 use error::Exit;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -60,7 +58,7 @@ fn main() -> ExitCode {
 }
 
 fn run_command(arguments: Vec<OsString>) -> ExitCode {
-    let cli = match cli::Cli::try_parse_from(arguments) {
+    let cli = match cli::Cli::read(arguments) {
         Ok(cli) => cli,
         // Help texts are errors of clap, too.
         Err(error) => {

@@ -1,19 +1,18 @@
-//! WebAssembly components. They get no files, no clock and no random numbers, so the same input always gives the same result.
+//! WebAssembly components. They get no files, no clock and no random numbers, so the same input gives the same result.
 //!
 //! Each call has a new instance. So a function cannot remember a sensitive argument and return it from a call with other arguments, which
 //! the privacy proof relies on.
 
+use crate::runtime::{MAX_ELEMENTS, MAX_MEMORIES, TICK, runtime};
 use crate::{Call, Problem, http, lock};
 use cpu_time::ThreadTime;
 use runi_model::ir::Plugin;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, LazyLock, Mutex};
-use std::thread::Thread;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use wasmparser::Payload;
 use wasmtime::component::{Component, HasSelf, Linker};
-use wasmtime::{Cache, CacheConfig, Config, Engine, ResourceLimiter, Store, Trap, UpdateDeadline, WasmBacktraceDetails};
+use wasmtime::{PoolConcurrencyLimitError, ResourceLimiter, Store, Trap, UpdateDeadline};
 
 pub(crate) mod bindings {
     #![allow(unreachable_pub, reason = "the macro makes all items public")]
@@ -23,38 +22,8 @@ pub(crate) mod bindings {
 use bindings::PluginPre;
 use bindings::runi::plugin::host;
 
-/// How often a running component looks at the clocks.
-const TICK: Duration = Duration::from_millis(10);
 /// The maximum number of requests in one call.
 const MAX_REQUESTS: usize = 10_000;
-
-/// The number of calls that are running.
-static RUNNING: AtomicUsize = AtomicUsize::new(0);
-
-/// The compiler, and the thread that interrupts its code. The thread sleeps while no call is running.
-static RUNTIME: LazyLock<Result<(Engine, Thread), String>> = LazyLock::new(|| {
-    let mut config = Config::new();
-    config.consume_fuel(true).epoch_interruption(true).wasm_backtrace_details(WasmBacktraceDetails::Disable);
-    config.cranelift_nan_canonicalization(true).relaxed_simd_deterministic(true);
-    // The cache belongs to the user, and not to the workspace, because it has machine code. Without one, each process compiles.
-    config.cache(Cache::new(CacheConfig::new()).ok());
-    let engine = Engine::new(&config).map_err(|error| error.to_string())?;
-    let interrupted = engine.clone();
-    let ticker = std::thread::Builder::new().name("plugins".to_owned()).spawn(move || {
-        loop {
-            if RUNNING.load(SeqCst) == 0 {
-                std::thread::park();
-            }
-            std::thread::sleep(TICK);
-            interrupted.increment_epoch();
-        }
-    });
-    Ok((engine, ticker.map_err(|error| error.to_string())?.thread().clone()))
-});
-
-fn runtime() -> Result<&'static (Engine, Thread), Problem> {
-    RUNTIME.as_ref().map_err(|why| Problem::CannotStart { why: why.clone() })
-}
 
 /// The machine code of a component. The newest version of each plugin stays in memory.
 pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, Problem> {
@@ -71,7 +40,7 @@ pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, 
     if has_too_many_parts(bytes) {
         return Err(refuse("has too many nested components or instances".to_owned()));
     }
-    let (engine, _) = runtime()?;
+    let engine = &runtime()?.engine;
     let component = Component::from_binary(engine, bytes).map_err(|error| refuse(format!("is not a valid component: {error:#}")))?;
     if let Some((name, _)) = component.component_type().imports(engine).find(|(name, _)| !name.starts_with("runi:plugin/")) {
         return Err(refuse(format!("imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`")));
@@ -98,31 +67,47 @@ fn has_too_many_parts(bytes: &[u8]) -> bool {
 }
 
 pub(crate) fn call(plugin: &Arc<Plugin>, file: &str, call: Call<'_>) -> Result<Vec<u8>, Problem> {
-    let (code, (engine, ticker)) = (compiled(plugin, file)?, runtime()?);
-    let fuel = call.fuel(plugin);
+    let (code, started) = (compiled(plugin, file)?, Instant::now());
+    loop {
+        match attempt(plugin, &code, call, started)? {
+            Some(output) => return Ok(output),
+            None => std::thread::sleep(TICK),
+        }
+    }
+}
+
+/// `None` if other calls have all memories, so that this one has not begun.
+fn attempt(plugin: &Arc<Plugin>, code: &PluginPre<State>, call: Call<'_>, started: Instant) -> Result<Option<Vec<u8>>, Problem> {
+    let (runtime, fuel) = (runtime()?, call.fuel(plugin));
     let state = State {
         plugin: Arc::clone(plugin),
         requests_left: if call.is_connector { MAX_REQUESTS } else { 0 },
-        started: Instant::now(),
+        started,
         processor_deadline: processor_time().saturating_add(Duration::from_nanos(fuel)),
         memory: 0,
         said: String::new(),
         exceeded: None,
     };
-    let mut store = Store::new(engine, state);
+    let mut store = Store::new(&runtime.engine, state);
     store.limiter(|state| state);
     store.set_hostcall_fuel(usize::try_from(plugin.limits.memory).unwrap_or(usize::MAX));
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|mut store| store.data_mut().check_clocks().map(|()| UpdateDeadline::Continue(1)));
-    if RUNNING.fetch_add(1, SeqCst) == 0 {
-        ticker.unpark();
-    }
-    let result =
-        store.set_fuel(fuel).and_then(|()| code.instantiate(&mut store)?.call_call(&mut store, call.name, call.options, call.input));
-    RUNNING.fetch_sub(1, SeqCst);
+    let result = runtime.with_ticks(|| {
+        store.set_fuel(fuel)?;
+        code.instantiate(&mut store)?.call_call(&mut store, call.name, call.options, call.input)
+    });
+    let is_late = store.data().time_left().is_zero();
     let State { said, exceeded, .. } = store.into_data();
     match result {
-        Ok(answer) => answer.map_err(|said| Problem::Refused { said }),
+        Ok(answer) => answer.map(Some).map_err(|said| Problem::Refused { said }),
+        Err(error) if error.is::<PoolConcurrencyLimitError>() => {
+            if is_late {
+                Err(Problem::Timeout)
+            } else {
+                Ok(None)
+            }
+        }
         Err(error) => Err(exceeded.unwrap_or_else(|| match error.downcast_ref::<Trap>() {
             Some(Trap::OutOfFuel) => Problem::Fuel,
             Some(trap) => Problem::Failed { how: trap.to_string(), said },
@@ -178,12 +163,14 @@ impl ResourceLimiter for State {
     }
 
     fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        if desired > MAX_ELEMENTS {
+            return Ok(false);
+        }
         self.grow(desired.saturating_sub(current).saturating_mul(size_of::<usize>()))
     }
 
-    /// Each of them reserves gigabytes of addresses.
     fn memories(&self) -> usize {
-        16
+        MAX_MEMORIES as usize
     }
 }
 

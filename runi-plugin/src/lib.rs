@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! component   WebAssembly components, in this process and without any authority
+//! runtime     what all components share: their compiler, their memories and their clock
 //! http        the requests that the connectors of a component may send
 //! process     programs in any language, which the user has to allow
 //! directory   the copy of its files in which a program runs
@@ -15,13 +16,15 @@ mod directory;
 mod error;
 mod http;
 mod process;
+mod runtime;
 mod usage;
 
 pub use error::{PluginError, Problem};
 pub use process::ALLOW_PLUGINS;
 
 use runi_model::ir::{Plugin, Program};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use runi_model::lock;
+use std::sync::{Arc, Mutex};
 
 /// The interface of components, in WIT.
 pub const WIT: &str = include_str!("../wit/plugin.wit");
@@ -96,8 +99,4 @@ impl Host {
         let idle = lock(&self.idle).pop();
         idle.map_or_else(|| process::Process::start(&self.plugin, command), Ok)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

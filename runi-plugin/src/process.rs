@@ -118,24 +118,25 @@ impl Process {
     pub(crate) fn call(&mut self, plugin: &Plugin, call: Call<'_>) -> Result<Vec<u8>, Problem> {
         let options: BTreeMap<_, _> = call.options.iter().cloned().collect();
         let head = json!({ "name": call.name, "options": options, "length": call.input.len() }).to_string();
-        let deadline = Usage::of(self.child.id()).processor.saturating_add(Duration::from_nanos(call.fuel(plugin)));
         // Sending fails only if the thread has ended, and `answer` reports that.
         let _ = self.calls.send([head.as_bytes(), b"\n", call.input].concat());
-        self.answer(plugin, deadline)
+        self.answer(plugin, Duration::from_nanos(call.fuel(plugin)))
     }
 
-    /// Waits for the next message. `deadline` is the time that the program may spend on processors since its start.
-    fn answer(&mut self, plugin: &Plugin, deadline: Duration) -> Result<Vec<u8>, Problem> {
-        let started = Instant::now();
+    /// Waits for the next message. `fuel` is the time that the program may spend on processors. It counts from the first tick, because
+    /// measuring takes longer than a cheap call.
+    fn answer(&mut self, plugin: &Plugin, fuel: Duration) -> Result<Vec<u8>, Problem> {
+        let (started, mut deadline) = (Instant::now(), None);
         loop {
             match self.answers.recv_timeout(TICK) {
                 Ok(Some(answer)) => return answer,
                 Ok(None) | Err(RecvTimeoutError::Disconnected) => return Err(self.ended()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            match Usage::of(self.child.id()) {
-                usage if usage.memory > plugin.limits.memory => return Err(Problem::Memory),
-                usage if usage.processor > deadline => return Err(Problem::Fuel),
+            let usage = Usage::of(self.child.id());
+            match *deadline.get_or_insert(usage.processor.saturating_add(fuel)) {
+                _ if usage.memory > plugin.limits.memory => return Err(Problem::Memory),
+                deadline if usage.processor > deadline => return Err(Problem::Fuel),
                 _ if started.elapsed() > Duration::from_millis(plugin.limits.timeout.ms) => return Err(Problem::Timeout),
                 _ => {}
             }
@@ -179,7 +180,8 @@ fn read_answer(output: &mut impl BufRead, memory: u64, is_first: bool) -> Answer
         Head { error: Some(said), .. } => Err(Problem::Refused { said }),
         Head { length, .. } if length > memory => Err(Problem::Memory),
         Head { length, .. } => {
-            let mut bytes = Vec::new();
+            // The program may name more bytes than it sends.
+            let mut bytes = Vec::with_capacity(usize::try_from(length.min(4 << 20)).ok()?);
             output.take(length).read_to_end(&mut bytes).ok().filter(|read| *read as u64 == length)?;
             Ok(bytes)
         }

@@ -2,7 +2,7 @@
 
 use super::agent::label;
 use super::token::{self, RevokeArgs, TokenArgs};
-use crate::cli::Global;
+use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::text::table;
@@ -23,14 +23,14 @@ pub(crate) enum AuthCommand {
     Add(AddArgs),
     /// List the accounts
     #[command(after_help = "Examples:\n  runi auth list")]
-    List,
+    List(FormatArgs),
     /// Remove an account, with its tokens and its key
     Remove(RemoveArgs),
     /// Create a short-lived token for a script, which can do less than you
     Token(TokenArgs),
     /// List your valid tokens, or as an administrator all of them
     #[command(after_help = "Examples:\n  runi auth tokens")]
-    Tokens,
+    Tokens(FormatArgs),
     /// End a token, and those that were created with it
     Revoke(RevokeArgs),
     /// Let people or programs log in with an identity provider
@@ -148,8 +148,11 @@ impl AuthCommand {
                 cluster.login().of_account(created.token, &key)?.write_to(&out)?;
                 shell.status(Tone::Good, "Created", &format!("the account `{}`, with its credentials in `{}`", args.name, out.display()));
             }
-            Self::List => {
+            Self::List(args) => {
                 let accounts = cluster.call(async |client| client.list_accounts(ListAccountsRequest {}).await)?.accounts;
+                if args.format == DataFormat::Json {
+                    return shell.print_json(&runi_api::json::list(&accounts)).map(|()| Exit::Ok);
+                }
                 let rows = accounts.into_iter().map(|account| {
                     let role = match (account.blocked, account.admin) {
                         (true, _) => "blocked",
@@ -161,7 +164,7 @@ impl AuthCommand {
                 shell.print(&table(&["name", "groups", "role", "provider"], &[], &rows.collect::<Vec<_>>()));
             }
             Self::Token(args) => token::create(args, &cluster, global, shell)?,
-            Self::Tokens => token::list(&cluster, shell)?,
+            Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
             Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
             Self::Trust(args) => {
                 let provider = Provider {

@@ -1,7 +1,7 @@
 //! `runi cluster`: the machines of the cluster.
 
 use super::agent::{StateArgs, invitation, runtime};
-use crate::cli::Global;
+use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, plural, table};
@@ -20,8 +20,8 @@ use std::time::Duration;
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// List the machines
-    #[command(after_help = "Examples:\n  runi cluster status")]
-    Status,
+    #[command(after_help = "Examples:\n  runi cluster status\n  runi cluster status --format json")]
+    Status(FormatArgs),
     /// Print a token with which a member or several agents can join for a day
     Token(TokenArgs),
     /// Prepare this machine so that `runi up` or `runi agent` needs no token
@@ -145,8 +145,11 @@ impl ClusterCommand {
                 let name = runtime()?.block_on(leave(&directory, waiting))?;
                 shell.status(Tone::Good, "Left", &format!("`{name}` is not a part of the cluster any more"));
             }
-            Self::Status => {
+            Self::Status(args) => {
                 let status = Cluster::connect()?.call(async |client| client.get_status(GetStatusRequest {}).await)?;
+                if args.format == DataFormat::Json {
+                    return shell.print_json(&runi_api::json::value(&status)).map(|()| Exit::Ok);
+                }
                 let member = |member: Member| {
                     let role = match (member.leader, member.connected) {
                         (true, _) => "leader",

@@ -1,89 +1,98 @@
-//! `runi docs build`: writes the pages of the dashboard for a workspace, with the runs in its log.
+//! `runi docs`: opens or searches the documentation of Runi.
 
-use crate::cli::Global;
+use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use crate::workspace;
-use clap::{Args, Subcommand};
-use runi_catalog::Catalog;
-use runi_catalog::pages::{self, ASSETS, Name};
-use runi_engine::record::RunLog;
-use std::collections::BTreeSet;
-use std::io::{self, Write};
+use clap::Args;
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum DocsCommand {
-    /// Write the pages to a directory
-    Build(BuildArgs),
-}
+use std::process::{Command, Stdio};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The pages need no server, and have no rows of your data. They show the runs in the log of this workspace.\n\nExamples:\n  runi docs build\n  runi docs build --env prod --out public"
+    after_help = "Without words, it opens the documentation in a browser. It needs no network. For the pages about your own datasets, use `runi dashboard`.\n\nExamples:\n  runi docs\n  runi docs late rows\n  runi docs cluster.md#backups\n  runi docs --out site"
 )]
-pub(crate) struct BuildArgs {
-    /// Directory for the pages; those of an earlier build are replaced (default: .runi/docs)
-    #[arg(long, value_name = "DIR")]
+pub(crate) struct DocsArgs {
+    /// Words to search for, or the address of a section to print
+    #[arg(value_name = "WORD")]
+    pub words: Vec<String>,
+    /// Write the site to this new directory, such as for a web server
+    #[arg(long, value_name = "DIR", conflicts_with = "words")]
     pub out: Option<PathBuf>,
+    /// Output format of a search
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT", requires = "words")]
+    pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], false, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
+/// How many sections a search prints.
+const HITS: usize = 8;
+
+pub(super) fn exec(args: &DocsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.words.is_empty() { open(args.out.as_deref(), global, shell) } else { search(&args.words.join(" "), args.format, shell) }
+}
+
+fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let directory = match out.map(|out| global.directory().join(out)) {
+        Some(out) if std::fs::read_dir(&out).is_ok_and(|mut entries| entries.next().is_some()) => {
+            return Err(CommandError::usage(format!("`{}` is not empty", out.display())).hint("`--out` names another directory"));
+        }
+        Some(out) => out,
+        None => runi_state::user_directory("docs")
+            .map_err(|error| CommandError::environment(format!("cannot write the site: {error}")).hint("try `runi docs --out site`"))?,
     };
-    let root = workspace::root(global)?;
-    let environment = workspace.environment();
-    let catalog = Catalog::new(&workspace.manifest().name, &environment.name, environment.outputs.as_deref(), &pipelines);
-    let records = RunLog::at(&root).records()?;
-    let out = match &args.out {
-        Some(out) => global.directory().join(out),
-        None => runi_state::create_directory(&root, "docs").map_err(|error| CommandError::environment(error.to_string()))?,
-    };
-    let mut earlier = earlier_files(&out)?;
-    let mut write = |name: &str, text: &str| {
-        let path = out.join(name);
-        replace(&path, text, earlier.remove(name)).map_err(CommandError::io("write", &path))
-    };
-    // The style comes first, because it marks the directory as one of this command.
-    ASSETS.iter().try_for_each(|asset| write(asset.name, asset.text))?;
-    pages::write_all(&catalog, &records, SystemTime::now(), &mut write)?;
-    for name in earlier {
-        std::fs::remove_file(out.join(&name)).map_err(CommandError::io("remove", out.join(&name)))?;
+    for (name, bytes) in runi_docs::site() {
+        let path = directory.join(name);
+        let write = || std::fs::create_dir_all(path.parent().unwrap_or(&directory)).and_then(|()| std::fs::write(&path, &bytes));
+        write().map_err(CommandError::io("write", &path))?;
     }
-    shell.status(
-        Tone::Good,
-        "Built",
-        &format!("the pages of {}; open this file in a browser", plural(catalog.datasets.len() as u64, "dataset")),
-    );
-    shell.print(&out.join(Name::Datasets.file()).display().to_string());
+    let start = directory.join(runi_docs::START);
+    if out.is_none() && io::stdout().is_terminal() {
+        // Without a desktop, the printed path is all that helps.
+        let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+        let _ = Command::new(opener).arg(&start).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    }
+    shell.status(Tone::Good, "Ready", "open this file in a browser, or search here with `runi docs WORDS`");
+    shell.print(&start.display().to_string());
     Ok(Exit::Ok)
 }
 
-/// The files of an earlier build. Creates the directory if it is missing.
-fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
-    let list = || -> io::Result<BTreeSet<String>> {
-        std::fs::create_dir_all(out)?;
-        std::fs::read_dir(out)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
-    };
-    let mut names = list().map_err(|error| CommandError::io("use", out)(error).hint("`--out` names another directory"))?;
-    let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
-    names.retain(|name| is_asset(name) || Name::parse(name).is_some());
-    match names.first() {
-        Some(name) if !names.iter().any(is_asset) => {
-            Err(CommandError::usage(format!("`{}` has `{name}` of another site", out.display())).hint("`--out` names another directory"))
+fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
+    if let Some(markdown) = runi_docs::read(words) {
+        match format {
+            DataFormat::Human => shell.print(markdown.trim_end()),
+            DataFormat::Json => shell.print_json(&serde_json::json!({ "address": words, "markdown": markdown }))?,
         }
-        _ => Ok(names),
+        return Ok(Exit::Ok);
     }
-}
-
-/// An earlier file may be a link, which must not be followed.
-fn replace(path: &Path, text: &str, exists: bool) -> io::Result<()> {
-    if exists {
-        std::fs::remove_file(path)?;
+    if let Some((page, _)) = words.split_once('#').filter(|(page, _)| runi_docs::read(page).is_some()) {
+        return Err(CommandError::usage(format!("`{page}` has no such section")).hint(format!("`runi docs {page}` prints the whole page")));
     }
-    std::fs::File::create_new(path)?.write_all(text.as_bytes())
+    let mut found = runi_docs::search(words);
+    let count = found.len();
+    found.truncate(HITS);
+    let describe = |section: &&runi_docs::Section| {
+        let title =
+            if section.heading == section.page { section.page.clone() } else { format!("{} › {}", section.page, section.heading) };
+        format!(
+            "{}\n  {}\n  runi docs {}\n\n",
+            console::style(title).bold().force_styling(true),
+            console::truncate_str(&section.text, 98, "…"),
+            section.address
+        )
+    };
+    match format {
+        DataFormat::Human => shell.print(found.iter().map(describe).collect::<String>().trim_end()),
+        DataFormat::Json => shell.print_json(&found)?,
+    }
+    if count == 0 {
+        shell.status(Tone::Warn, "Found", "no section with all of these words; `runi docs README.md` lists all pages");
+        return Ok(Exit::Problems);
+    }
+    shell.status(
+        Tone::Good,
+        "Found",
+        &format!("{}{}", plural(count as u64, "section"), if count > HITS { "; these are the best" } else { "" }),
+    );
+    Ok(Exit::Ok)
 }

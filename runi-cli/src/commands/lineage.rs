@@ -84,7 +84,9 @@ fn impact(name: &str, pipelines: &[Pipeline], format: LineageFormat, shell: &She
         }
         LineageFormat::Human => shell.print(&lineage::impact(&hits)),
         LineageFormat::Dot | LineageFormat::Mermaid => {
-            return Err(CommandError::usage("`--impact` prints text or JSON").hint("`runi docs build` draws the lineage of each column"));
+            return Err(
+                CommandError::usage("`--impact` prints text or JSON").hint("`runi dashboard --out DIR` draws the lineage of each column")
+            );
         }
     }
     Ok(Exit::Ok)

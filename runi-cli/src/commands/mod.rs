@@ -77,6 +77,19 @@ use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::Subcommand;
 
+/// The headings of `runi --help`, by the first command below them.
+pub(crate) const HEADINGS: &[(&str, &str)] = &[
+    ("init", "Start"),
+    ("check", "Write and test"),
+    ("run", "Run"),
+    ("diff", "Review"),
+    ("privacy", "Personal data"),
+    ("build", "Artifacts"),
+    ("login", "Deploy to a cluster"),
+    ("ps", "Operate a cluster"),
+    ("up", "Administer a cluster"),
+];
+
 /// The commands, in the order of `runi --help`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -85,36 +98,30 @@ pub(crate) enum Command {
     /// Create a workspace from the project of another tool
     #[command(subcommand)]
     Import(import::ImportCommand),
+    /// Open or search the documentation
+    Docs(docs::DocsArgs),
+    /// Explain an error code or a compatibility rule
+    Explain(explain::ExplainArgs),
+    /// Print a completion script for your shell
+    Completions(completions::CompletionsArgs),
     /// Check all contracts, features and herds without running anything
     Check(check::CheckArgs),
     /// Format contract and feature files
     Fmt(fmt::FmtArgs),
     /// Apply the fixes that `runi check` suggests
     Fix(fix::FixArgs),
-    /// Explain an error code or a compatibility rule
-    Explain(explain::ExplainArgs),
-    /// Run scenarios
-    Run(run::RunArgs),
-    /// Publish the outputs of one environment in another one
-    Promote(promote::PromoteArgs),
-    /// Print the rows of a source, a step or an output
-    Show(show::ShowArgs),
-    /// Explore tables with SQL, operations and paths, and export the result as a scenario
-    Repl(repl::ReplArgs),
     /// Run goldens and examples
     Test(test::TestArgs),
     /// Check, test and run what each edit touches
     Watch(watch::WatchArgs),
+    /// Explore tables with SQL, operations and paths, and export the result as a scenario
+    Repl(repl::ReplArgs),
+    /// Print the rows of a source, a step or an output
+    Show(show::ShowArgs),
     /// Generate rows that keep a contract
     Synth(synth::SynthArgs),
     /// Show how a scenario will run
     Compile(compile::CompileArgs),
-    /// Show the changes between two versions, what they break, and who is affected
-    Diff(diff::DiffArgs),
-    /// Check, test and diff a pull request
-    Ci(ci::CiArgs),
-    /// Generate a changelog
-    Changelog(changelog::ChangelogArgs),
     /// Generate, check, export and version contracts
     #[command(subcommand)]
     Contract(contract::ContractCommand),
@@ -125,72 +132,86 @@ pub(crate) enum Command {
     /// Add your own functions, steps, formats and connectors
     #[command(subcommand)]
     Plugin(plugin::PluginCommand),
+    /// Serve an editor as its language server
+    Lsp(lsp::LspArgs),
+    /// Run scenarios
+    Run(run::RunArgs),
+    /// List past runs
+    Runs(runs::RunsArgs),
+    /// Publish the outputs of one environment in another one
+    Promote(promote::PromoteArgs),
+    /// List the versions of a Delta table, and compact, clean up or restore it
+    #[command(subcommand)]
+    Table(table::TableCommand),
+    /// Let mended records from the quarantine go through their scenario again
+    Replay(replay::ReplayArgs),
+    /// Show the changes between two versions, what they break, and who is affected
+    Diff(diff::DiffArgs),
+    /// Check, test and diff a pull request
+    Ci(ci::CiArgs),
+    /// Generate a changelog
+    Changelog(changelog::ChangelogArgs),
+    /// Show where columns come from
+    Lineage(lineage::LineageArgs),
+    /// Show where sensitive fields go, and the record of processing activities
+    Privacy(privacy::PrivacyArgs),
+    /// Print an output with its encrypted fields in plain text
+    Decrypt(decrypt::DecryptArgs),
+    /// Remove the rows of a person from all outputs
+    Erase(erase::EraseArgs),
     /// Compile the workspace to an artifact that runs elsewhere
     Build(build::BuildArgs),
-    /// Show what is in an artifact, or compare two
-    Inspect(inspect::InspectArgs),
     /// Test the artifact of the workspace, and sign it
     Sign(sign::SignArgs),
-    /// Check an artifact and its signatures
-    Verify(verify::VerifyArgs),
     /// Copy the signed artifact to a registry
     Publish(publish::PublishArgs),
-    /// Write an artifact to one file
-    Pack(pack::PackArgs),
     /// Copy an artifact from a registry
     Pull(pull::PullArgs),
-    /// Create, list, replace and revoke keys for signing
-    #[command(subcommand)]
-    Keys(keys::KeysCommand),
+    /// Write an artifact to one file
+    Pack(pack::PackArgs),
+    /// Check an artifact and its signatures
+    Verify(verify::VerifyArgs),
+    /// Show what is in an artifact, or compare two
+    Inspect(inspect::InspectArgs),
+    /// Find artifacts and contracts in a registry
+    Search(search::SearchArgs),
     /// Print the bill of materials of an artifact
     #[command(subcommand)]
     Sbom(sbom::SbomCommand),
-    /// Find artifacts and contracts in a registry
-    Search(search::SearchArgs),
     /// Look for vulnerabilities, secrets and licences in an artifact
     Secure(secure::SecureArgs),
-    /// Run a cluster on this machine
-    Up(up::UpArgs),
-    /// Run scenarios of a cluster on this machine
-    Agent(agent::AgentArgs),
+    /// Create, list, replace and revoke keys for signing
+    #[command(subcommand)]
+    Keys(keys::KeysCommand),
     /// Log in at a cluster with an identity provider
     Login(login::LoginArgs),
-    /// Accounts of the cluster, and what they may do
-    #[command(subcommand)]
-    Auth(auth::AuthCommand),
-    /// Show who has changed what in the cluster
-    Audit(audit::AuditArgs),
-    /// List, add and remove the machines of the cluster
-    #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
     /// Show what `runi apply` would change in the cluster
     Plan(plan::PlanArgs),
     /// Make the cluster run what the workspace declares
     Apply(apply::ApplyArgs),
+    /// List and approve the changes that wait for approvals
+    Approve(approve::ApproveArgs),
     /// Make the cluster run an earlier version of the workspace again
     Rollback(rollback::RollbackArgs),
     /// Let the cluster follow a branch
     #[command(subcommand)]
     Gitops(gitops::GitopsCommand),
-    /// List and approve the changes that wait for approvals
-    Approve(approve::ApproveArgs),
     /// Override variables and limits in the cluster until a date
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Export access, approvals, changes and test results for an auditor
-    Evidence(evidence::EvidenceArgs),
+    /// Store, list and remove secrets of the cluster
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
     /// List the scenarios of the cluster
     Ps(ps::PsArgs),
-    /// List the datasets that the scenarios of the cluster write
-    Catalog(catalog::CatalogArgs),
-    /// Add a note to a dataset of the cluster, or remove one
-    Annotate(annotate::AnnotateArgs),
-    /// Show datasets, runs and lineage of the cluster in a browser
-    Dashboard(dashboard::DashboardArgs),
-    /// Show what the runs of the cluster have used, and what this costs
-    Cost(cost::CostArgs),
+    /// Print what a run of the cluster has printed
+    Logs(logs::LogsArgs),
+    /// Explain what has happened to a run of the cluster
+    Why(why::WhyArgs),
     /// Run scenarios of the cluster again
     Trigger(trigger::TriggerArgs),
+    /// Stop a run of the cluster
+    Cancel(cancel::CancelArgs),
     /// List when scenarios of the cluster run by themselves, and which are late
     Schedules(schedules::SchedulesArgs),
     /// Let schedules start no more runs, and stop streams
@@ -203,40 +224,31 @@ pub(crate) enum Command {
         after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi resume clean-orders"
     )]
     Resume(schedules::PauseArgs),
-    /// Stop a run of the cluster
-    Cancel(cancel::CancelArgs),
-    /// Print what a run of the cluster has printed
-    Logs(logs::LogsArgs),
-    /// Explain what has happened to a run of the cluster
-    Why(why::WhyArgs),
-    /// Store, list and remove secrets of the cluster
+    /// Show datasets, runs and lineage in a browser
+    Dashboard(dashboard::DashboardArgs),
+    /// List the datasets that the scenarios of the cluster write
+    Catalog(catalog::CatalogArgs),
+    /// Add a note to a dataset of the cluster, or remove one
+    Annotate(annotate::AnnotateArgs),
+    /// Show what the runs of the cluster have used, and what this costs
+    Cost(cost::CostArgs),
+    /// Run a cluster on this machine
+    Up(up::UpArgs),
+    /// Run scenarios of a cluster on this machine
+    Agent(agent::AgentArgs),
+    /// List, add and remove the machines of the cluster
     #[command(subcommand)]
-    Secret(secret::SecretCommand),
-    /// List past runs
-    Runs(runs::RunsArgs),
-    /// List, compact, clean up and restore Delta tables
+    Cluster(cluster::ClusterCommand),
+    /// Accounts of the cluster, and what they may do
     #[command(subcommand)]
-    Table(table::TableCommand),
-    /// Show where columns come from
-    Lineage(lineage::LineageArgs),
-    /// Write a web site with the datasets, runs and lineage of the workspace
-    #[command(subcommand)]
-    Docs(docs::DocsCommand),
-    /// Show where sensitive fields go, and the record of processing activities
-    Privacy(privacy::PrivacyArgs),
-    /// Print an output with its encrypted fields in plain text
-    Decrypt(decrypt::DecryptArgs),
-    /// Let mended records from the quarantine go through their scenario again
-    Replay(replay::ReplayArgs),
-    /// Remove the rows of a person from all outputs
-    Erase(erase::EraseArgs),
+    Auth(auth::AuthCommand),
+    /// Show who has changed what in the cluster
+    Audit(audit::AuditArgs),
+    /// Export access, approvals, changes and test results for an auditor
+    Evidence(evidence::EvidenceArgs),
     /// Do an erasure or a replay in a slice
     #[command(hide = true)]
     Job(job::JobArgs),
-    /// Serve an editor as its language server
-    Lsp(lsp::LspArgs),
-    /// Print a completion script for your shell
-    Completions(completions::CompletionsArgs),
 }
 
 impl Command {
@@ -289,8 +301,8 @@ impl Command {
             Self::Evidence(args) => evidence::exec(args, shell),
             Self::Ps(args) => ps::exec(args, global, shell),
             Self::Annotate(args) => annotate::exec(args, global, shell),
-            Self::Dashboard(args) => dashboard::exec(args, shell),
-            Self::Docs(docs::DocsCommand::Build(args)) => docs::exec(args, global, shell),
+            Self::Dashboard(args) => dashboard::exec(args, global, shell),
+            Self::Docs(args) => docs::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
             Self::Cost(args) => cost::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),

@@ -2,7 +2,7 @@
 
 use super::sign::test_and_sign;
 use crate::artifact;
-use crate::cli::Global;
+use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render;
@@ -28,6 +28,9 @@ pub(crate) struct PlanArgs {
     /// Do not run scenarios again that have drifted
     #[arg(long)]
     pub keep_drift: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
 }
 
 pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -36,7 +39,10 @@ pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Ex
         Ok(plan) => plan,
         Err(exit) => return Ok(exit),
     };
-    print(&plan, shell);
+    match args.format {
+        DataFormat::Human => print(&plan, shell),
+        DataFormat::Json => shell.print_json(&runi_api::json::value(&plan))?,
+    }
     if let Some(out) = &args.out {
         let path = global.directory().join(out);
         runi_state::write_file(&path, &plan.encode_to_vec()).map_err(CommandError::io("write", &path))?;
@@ -61,7 +67,7 @@ pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: 
     let environment = global.env.clone().unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned());
     let request = MakePlanRequest { artifact: artifact.digest().to_string(), environment, keep_drift };
     // The cluster has accepted the same artifact before, with its signatures.
-    if let Some(plan) = cluster.find(async |client| client.make_plan(request.clone()).await)? {
+    if let Some(plan) = cluster.find(shell, async |client| client.make_plan(request.clone()).await)? {
         return Ok(Ok(plan));
     }
     let key = cluster.login().signing_key()?;
@@ -90,5 +96,5 @@ pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: 
         return Err(CommandError::problems(message).hint("divide the workspace into smaller ones"));
     }
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
-    cluster.call(async |client| client.make_plan(request.clone()).await).map(Ok)
+    cluster.call_and_warn(shell, async |client| client.make_plan(request.clone()).await).map(Ok)
 }

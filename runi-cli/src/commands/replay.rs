@@ -133,7 +133,15 @@ pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport)
 
 /// `place` has the options that name the workspace in a cluster.
 fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
-    let (slug, again) = (&pipeline.slug, if pipeline.interval.is_some() { " --start INTERVAL --end INTERVAL --again" } else { "" });
+    let (slug, again) = (
+        &pipeline.slug,
+        match pipeline.interval {
+            Some(_) => " --start INTERVAL --end INTERVAL --again",
+            // Without it, the run would find nothing new.
+            None if place.is_none() && pipeline.sources().any(|(_, source)| source.reads_only_new()) => " --again",
+            None => "",
+        },
+    );
     let command = place.map_or_else(|| format!("runi run {slug}"), |place| format!("runi trigger {slug} {place}"));
     CommandError::problems(format!("`{slug}` cannot replay records: {why}"))
         .hint(format!("mend the source or the contract, and run `{command}{again}`"))

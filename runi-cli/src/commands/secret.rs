@@ -1,5 +1,6 @@
 //! `runi secret`: the secrets of the cluster. Their values cannot be read again.
 
+use crate::cli::{DataFormat, FormatArgs};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
@@ -21,7 +22,7 @@ pub(crate) enum SecretCommand {
     Rotate(ReplaceArgs),
     /// List secrets without their values
     #[command(after_help = "Examples:\n  runi secret list")]
-    List,
+    List(FormatArgs),
     /// Remove a secret
     #[command(after_help = "Examples:\n  runi secret remove finance/warehouse")]
     Remove(ReplaceArgs),
@@ -73,8 +74,11 @@ impl SecretCommand {
                 let secret = cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
                 shell.status(Tone::Good, "Rotated", &format!("`{}/{}`, version {}", secret.herd, secret.name, secret.version));
             }
-            Self::List => {
+            Self::List(args) => {
                 let answer = cluster.call(async |client| client.list_secrets(ListSecretsRequest::default()).await)?;
+                if args.format == DataFormat::Json {
+                    return shell.print_json(&runi_api::json::list(&answer.secrets)).map(|()| Exit::Ok);
+                }
                 let rows = answer.secrets.into_iter().map(|secret| {
                     let changed = time(secret.changed);
                     vec![secret.herd, secret.name, secret.version.to_string(), changed, secret.changed_by]

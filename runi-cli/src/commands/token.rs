@@ -1,6 +1,6 @@
 //! `runi auth token`, `tokens` and `revoke`: the tokens of an account.
 
-use crate::cli::Global;
+use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
 use crate::error::CommandError;
 use crate::render::cluster::time;
@@ -65,8 +65,11 @@ pub(super) fn create(args: &TokenArgs, cluster: &Cluster, global: &Global, shell
     Ok(())
 }
 
-pub(super) fn list(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+pub(super) fn list(format: DataFormat, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
     let tokens = cluster.call(async |client| client.list_tokens(ListTokensRequest {}).await)?.tokens;
+    if format == DataFormat::Json {
+        return shell.print_json(&runi_api::json::list(&tokens));
+    }
     let limit = |words: Vec<String>| if words.is_empty() { "-".to_owned() } else { words.join(" ") };
     let row = |token: Token| vec![token.id, token.account, time(token.expires), limit(token.herds), limit(token.can)];
     let rows: Vec<Vec<String>> = tokens.into_iter().map(row).collect();

@@ -1,12 +1,13 @@
 //! `runi why`: explains what has happened to a run of the cluster.
 
-use crate::cli::Global;
+use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::{state, time, usage};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use clap::Args;
+use runi_api::json;
 use runi_api::v1::ExplainRunRequest;
 
 /// How many agents are listed for a decision.
@@ -20,12 +21,18 @@ pub(crate) struct WhyArgs {
     /// Run id, or a scenario, whose last run is meant
     #[arg(value_name = "RUN")]
     pub run: String,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
 }
 
 pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let run = cluster.find_run(&args.run, global)?;
     let decisions = cluster.call(async |client| client.explain_run(ExplainRunRequest { id: run.id.clone() }).await)?.decisions;
+    if args.format == DataFormat::Json {
+        return shell.print_json(&serde_json::json!({ "run": json::value(&run), "decisions": json::list(&decisions) })).map(|()| Exit::Ok);
+    }
     for event in &run.events {
         let time = time(event.time);
         shell.print(&format!("{time}  {}", event.message));

@@ -77,7 +77,7 @@ fn environments_that_cannot_run_are_reported() {
     let space = workspace(&user);
     let manifest = space.text("Runi.toml");
     space.write("Runi.toml", format!("{manifest}\n[env.prod]\n"));
-    user.runi(&space, &["build"]).exits(0).stderr_has(&["Cannot run", "in the environment `prod`"]);
+    user.runi(&space, &["build"]).exits(0).stderr_has(&["only a cluster can run it", "in the environment `prod`"]);
 }
 
 #[test]

@@ -309,3 +309,16 @@ fn a_column_for_which_a_format_has_no_type_is_an_error_before_the_run() {
     // The help works when it is pasted.
     check(parquet, "  @step(name=Convert)\n    @do length = extract(epoch from length)\n").exits(0);
 }
+
+#[test]
+fn settings_of_stores_that_no_request_can_have_are_named() {
+    let space = Space::rows_with("", &[("data/rows.csv", "s3://bucket/rows.csv")]);
+    for (name, value) in
+        [("AWS_ACCESS_KEY_ID", "a\r"), ("AWS_SESSION_TOKEN", "a\nb"), ("AWS_ENDPOINT_URL", "http://a b"), ("AWS_REGION", "eu west")]
+    {
+        let output =
+            space.command(&["run"]).envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), (name, value)]).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(&format!("`{name}` is not valid")) && !said.contains("panicked"), "{said}");
+    }
+}

@@ -1,5 +1,6 @@
 //! A cluster: `runi up`, and everything that people do with it.
 
+mod alerts;
 mod approvals;
 mod audit;
 mod caller;

@@ -136,3 +136,12 @@ fn an_error_says_how_to_install_duckdb() {
     crate::support::CommandResult::new(output, &["run"]).exits(4).stderr_has(&["E2001", "pip install duckdb-cli"]);
     assert!(!space.exists("out/bad.jsonl"));
 }
+
+#[test]
+fn a_server_that_accepts_but_never_answers_ends_the_run() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let space = Space::rows_with("id,name\n1,a\n", &[("type=csv, path=\"data/rows.csv\"", "type=postgres, connection=db, table=rows")]);
+    let url = format!("postgres://u@{}/db?connect_timeout=1", server.local_addr().unwrap());
+    space.write("Runi.toml", format!("[workspace]\nname = \"rows\"\n[env.dev.connections.db]\nurl = \"{url}\"\n"));
+    space.runi(&["run"]).exits(4).stderr_has(&["has not answered within 2 s"]);
+}

@@ -8,6 +8,15 @@ fn document(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
 }
 
+/// Compares a document that a test makes. With `UPDATE=1`, it writes the document.
+pub fn assert_current(path: &str, text: &str) {
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path), text).unwrap();
+    }
+    let difference = similar::TextDiff::from_lines(document(path), text).unified_diff().to_string();
+    assert!(difference.is_empty(), "`{path}` is out of date; run this test with `UPDATE=1`\n{difference}");
+}
+
 /// The lines of each fenced block in a language.
 fn fences<'t>(text: &'t str, language: &str) -> Vec<Vec<&'t str>> {
     let mut lines = text.lines();
@@ -173,4 +182,40 @@ fn the_workflow_in_the_guide_matches_the_template() {
     for line in fences(&guide, "yaml").into_iter().flatten() {
         assert!(template.contains(&line), "{line}");
     }
+}
+
+#[test]
+fn the_pictures_of_a_terminal_are_current() {
+    let picture = |name: &str, space: &Space, command: &str| {
+        let output = space.command(&["--color", "always", command]).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let changing = [
+            (r"\b[0-9a-f]{8}-[0-9a-f-]{27}\b", "01a201ae-2a84-775a-b7e9-98169c33bf95"),
+            (r"\b[0-9a-f]{12}\b", "2c59baeb1184"),
+            (r" in [\d.]+ m?s\b", " in 28 ms"),
+        ];
+        let text = changing
+            .iter()
+            .fold(text, |text, (pattern, fixed)| regex::Regex::new(pattern).unwrap().replace_all(&text, *fixed).into_owned());
+        let svg = anstyle_svg::Term::new().render_svg(&format!("\x1b[1m$ runi {command}\x1b[0m\n{}", text.trim_end()));
+        assert_current(&format!("docs/images/{name}.svg"), &svg);
+    };
+    picture("run", &Space::orders(), "run");
+    picture("diff", &reviewed(), "diff");
+    let space = Space::orders();
+    space.replace("features/orders.dsl", "amount >= 100", "amuont >= 100");
+    picture("check", &space, "check");
+}
+
+#[test]
+fn the_documentation_is_in_the_program() {
+    let space = Space::empty();
+    space.runi(&["docs", "backups"]).exits(0).stdout_has(&["Clusters › Backups", "runi docs cluster.md#backups"]);
+    space.runi(&["docs", "cluster.md#backups"]).exits(0).stdout_has(&["runi cluster restore"]);
+    space.runi(&["docs", "xylophone"]).exits(1);
+    space.runi(&["docs", "cluster.md#backup"]).exits(2);
+    space.runi(&["help", "docs"]).exits(0).stdout_has(&["runi docs late rows"]);
+    space.runi(&["docs", "--out", "site"]).exits(0);
+    assert!(space.text("site/errors/E0102.html").contains("unknown column"));
+    space.runi(&["docs", "--out", "site"]).exits(2).stderr_has(&["not empty"]);
 }

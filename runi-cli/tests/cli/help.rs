@@ -1,5 +1,6 @@
 //! All help texts, and the examples in them.
 
+use crate::documents::assert_current;
 use crate::support::{Space, git};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -13,8 +14,9 @@ fn helps() -> Vec<(Vec<String>, String)> {
         let mut args: Vec<&str> = name.iter().map(String::as_str).collect();
         args.push("-h");
         let help = space.runi(&args).exits(0).stdout;
-        let commands = help.split("Commands:\n").nth(1).unwrap_or_default().split("\n\n").next().unwrap_or_default();
-        let below = commands.lines().filter_map(|line| line.split_whitespace().next());
+        let is_list = |block: &&str| block.starts_with("Commands:\n") || name.is_empty() && !block.starts_with("Options:");
+        let below = help.split("\n\n").filter(is_list).flat_map(str::lines).filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let below = below.filter(|command| !command.is_empty());
         let below: Vec<Vec<String>> = below.map(|command| name.iter().cloned().chain([command.to_owned()]).collect()).collect();
         names.extend(below.into_iter().rev());
         found.push((name, help));
@@ -54,7 +56,7 @@ const OF_CLUSTERS: &[&str] = &[
 
 pub fn needs_cluster(example: &str) -> bool {
     let command = example.split_whitespace().nth(1).unwrap_or_default();
-    OF_CLUSTERS.contains(&command) || example.contains("--cluster")
+    OF_CLUSTERS.contains(&command) && !example.starts_with("runi dashboard --out") || example.contains("--cluster")
 }
 
 /// The examples for a cluster that runs already.
@@ -70,14 +72,19 @@ pub fn cluster_examples() -> Vec<String> {
 }
 
 #[test]
-fn every_help_text() {
-    let mut text = String::new();
+fn the_reference_of_commands_is_current() {
+    let mut page = "# Commands\n\nThis is what `runi COMMAND -h` prints. All commands also have the options of the first one.\n".to_owned();
     for (name, help) in helps() {
-        let help: Vec<&str> = help.lines().map(str::trim_end).collect();
+        let blocks: Vec<&str> = help.split("\n\n").filter(|block| !block.starts_with("Global options:")).collect();
+        let help = blocks.join("\n\n");
+        let is_shared = |line: &&str| !name.is_empty() && (line.starts_with("  -h, --help") || line.starts_with("  -V, --version"));
+        let lines: Vec<&str> = help.lines().map(str::trim_end).filter(|line| !is_shared(line)).collect();
         let command = ["runi"].into_iter().chain(name.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
-        text.push_str(&format!("$ {command} -h\n\n{}\n\n", help.join("\n").trim_end()));
+        let text = lines.join("\n").replace("Options:\n\n", "");
+        page +=
+            &format!("\n#{} {command}\n\n```text\n{}\n```\n", "#".repeat(name.len().max(1)), text.trim_end_matches("Options:").trim_end());
     }
-    insta::assert_snapshot!(text);
+    assert_current("docs/commands.md", &page);
 }
 
 /// The examples of a help text.
@@ -89,7 +96,7 @@ fn examples(help: &str) -> Vec<&str> {
 #[test]
 fn every_command_has_an_example() {
     for (name, help) in helps() {
-        let groups = help.contains("\nCommands:\n");
+        let groups = name.is_empty() || help.contains("\nCommands:\n");
         let is_own = |example: &&str| example.starts_with(&format!("runi {}", name.join(" ")));
         assert!(groups || examples(&help).iter().any(is_own), "runi {}", name.join(" "));
     }

@@ -1,4 +1,4 @@
-//! Lineage through several scenarios: `runi lineage --impact`, and the site of `runi docs build`.
+//! Lineage through several scenarios: `runi lineage --impact`, and the site of `runi dashboard --out`.
 
 use crate::support::Space;
 use serde_json::Value;
@@ -59,7 +59,7 @@ fn impact_follows_a_column_through_partitions_directories_and_new_names() {
 #[test]
 fn the_site_has_lineage_and_runs_and_replaces_only_its_own_pages() {
     let space = chain();
-    let build = || space.runi(&["docs", "build", "--out", "site"]);
+    let build = || space.runi(&["dashboard", "--out", "site"]);
     space.write("site/index.html", "mine");
     build().exits(2).stderr_has(&["of another site"]);
     std::fs::rename(space.path("site/index.html"), space.path("site/run-book.html")).unwrap();

@@ -79,6 +79,7 @@ mod telemetry;
 mod tests_in_ci;
 mod trades;
 mod trust;
+mod upgrades;
 mod variables;
 mod watch;
 mod web;

@@ -13,9 +13,16 @@ fn packaging(name: &str) -> PathBuf {
 fn release(target: &str) -> Option<Space> {
     let space = Space::empty();
     space.write("binary", "#!/bin/sh\necho runi from a test\n");
+    space.write("notices", "what others have written");
     let pack = |directory: &str| {
         let mut python = Command::new("python3");
-        python.arg(packaging("pack.py")).arg(space.path("binary")).arg(target).arg(space.path(directory)).output()
+        python
+            .arg(packaging("pack.py"))
+            .arg(space.path("binary"))
+            .arg(space.path("notices"))
+            .arg(target)
+            .arg(space.path(directory))
+            .output()
     };
     if !pack("latest/download").is_ok_and(|done| done.status.success()) {
         skip("python3 is not installed");
@@ -35,7 +42,7 @@ fn checksums(space: &Space) {
 fn install(space: &Space) -> Output {
     let mut script = Command::new("sh");
     script.arg(packaging("install.sh")).env("RUNI_RELEASES", format!("file://{}", space.root().display()));
-    script.env("RUNI_BIN", space.path("bin")).env_remove("RUNI_VERSION").output().unwrap()
+    script.current_dir(space.root()).env("RUNI_BIN", "bin").env_remove("RUNI_VERSION").output().unwrap()
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -46,6 +53,7 @@ fn the_script_installs_a_release_that_has_its_checksum() {
     let done = install(&space);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     assert_eq!(String::from_utf8_lossy(&done.stdout), "runi from a test\n");
+    assert!(space.exists("bin/runi"));
     fs::remove_dir_all(space.path("bin")).unwrap();
     let archive = "latest/download/runi-x86_64-unknown-linux-gnu.tar.gz";
     let mut changed = space.bytes(archive);
@@ -66,6 +74,24 @@ fn pip_installs_the_wheel() {
     let done = pip(&["install", "--no-index", "--no-deps", "--prefix", "python", &wheel]);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     let installed = space.files("python").into_iter().find(|path| path.ends_with("/bin/runi")).unwrap();
+    let notices = space.files("python").into_iter().find(|path| path.ends_with("/licenses/NOTICES")).unwrap();
+    assert_eq!(space.text(&notices), "what others have written");
     let ran = Command::new(space.path(&installed)).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "runi from a test\n");
+}
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[test]
+fn the_notices_have_crates_and_the_c_libraries_in_them() {
+    let Ok(done) = Command::new("python3").arg(packaging("notices.py")).args(["--offline", "--target=x86_64-unknown-linux-gnu"]).output()
+    else {
+        return skip("python3 is not installed");
+    };
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    let text = String::from_utf8(done.stdout).unwrap();
+    for part in ["https://crates.io/crates/arrow/", "This product includes software developed at", ": librdkafka/LICENSE", ": zstd/LICENSE"]
+    {
+        assert!(text.contains(part), "{part}");
+    }
+    assert!(!text.contains("crates/insta/") && !text.contains("crates/runi-"));
 }

@@ -190,3 +190,28 @@ fn malformed_records_show_nothing() {
     assert_eq!(bad.matches("\"is not valid JSON\"").count(), 2, "{bad}");
     assert!(!bad.contains("expected") && !bad.contains("byte"), "{bad}");
 }
+
+#[test]
+fn an_error_in_another_file_does_not_hide_that_data_is_sensitive() {
+    for (file, from, to) in [
+        ("features/orders.dsl", &b"contract=OrderRaw"[..], &b"contract=OrderRaww"[..]),
+        ("features/orders.dsl", b"type=csv", b"type=cvs"),
+        ("features/orders.dsl", b"contract=OrderRaw", b"contrakt=OrderRaw"),
+        ("features/orders.dsl", b", contract=OrderRaw", b""),
+        ("features/orders.dsl", b"path=\"data", b"pat=\"data"),
+        ("features/orders.dsl", b"@source", b"@sourc"),
+        ("features/orders.dsl", b"Writes", b"\xC9crit"),
+        ("contracts/orders.contract", b"Orders", b"\xC9crit"),
+        ("contracts/orders.contract", b"@pii(email)", b"@pi(email)"),
+    ] {
+        let space = Space::orders();
+        space.write("contracts/open.contract", "Contract: Open\n  email string\n");
+        let source = "@source(type=csv, path=\"data/orders.csv\", contract=Open)";
+        space
+            .write("features/peek.dsl", format!("Feature: Peek\n\nScenario: Peek\n  {source}\n  @sink(type=csv, path=\"out/peek.csv\")\n"));
+        let text = space.bytes(file);
+        let at = text.windows(from.len()).position(|found| found == from).unwrap();
+        space.write(file, [&text[..at], to, &text[at + from.len()..]].concat());
+        assert_eq!(space.runi(&["run", "peek"]).code, Some(1), "{}", String::from_utf8_lossy(to));
+    }
+}

@@ -137,3 +137,48 @@ fn mistakes_have_a_way_out() {
         assert!(checked.stdout.contains(expected) || checked.stderr.contains(expected), "{source}: {}{}", checked.stdout, checked.stderr);
     }
 }
+
+#[test]
+fn a_new_field_reaches_the_table_on_a_day_without_rows() {
+    let table = "type=delta, path=\"out/orders\"";
+    for (since, mode, place) in
+        [("last", "merge", table), ("at", "append", table), ("last", "append", "type=sqlite, path=\"orders.db\", table=orders")]
+    {
+        let space = space(&format!("type=csv, path=\"in/orders.csv\", since={since}"), &format!("mode={mode}"));
+        let contract = space.text("contracts/order.contract").replace("Order", "Kept");
+        space.write("contracts/kept.contract", &contract);
+        let feature = space.text("features/orders.dsl").replace(&format!("{table}, contract=Order"), &format!("{place}, contract=Kept"));
+        space.write("features/orders.dsl", &feature);
+        assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
+        space.write("contracts/kept.contract", contract + "  large  boolean\n");
+        space.write("features/orders.dsl", feature.replacen("  @sink", "  @step(name=Large)\n    @do large = amount > 25\n  @sink", 1));
+        assert_eq!(load(&space, FIRST), "1,10\n2,20\n", "{since} {place}");
+        space.runi(&["run", "load"]).exits(0).stdout_has(&["nothing new"]);
+        assert_eq!(load(&space, "3,2026-01-03T10:00:00,30\n"), "1,10\n2,20\n3,30\n");
+    }
+}
+
+#[test]
+fn a_sum_of_the_new_rows_gets_a_warning_and_a_lookback_can_have_a_quarantine() {
+    let space = space(
+        "type=csv, path=\"in/orders.csv\", since=at, lookback=1d",
+        "mode=merge)\n  @sink(type=delta, path=\"out/bad\", on=invalid, mode=append",
+    );
+    assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
+    space.runi(&["check", "--deny-warnings"]).exits(0);
+    let sum = "as orders\n  @step(name=Sum)\n    @do select id, max(at) as at, sum(amount) as amount from orders group by id\n  @sink";
+    space.replace("features/orders.dsl", "as orders\n  @sink", sum);
+    space.runi(&["check", "--format", "concise"]).exits(0).stdout_has(&["W0409", "`at` is computed from only the new rows"]);
+}
+
+#[test]
+fn an_earlier_day_that_is_merged_after_a_later_one_says_how_to_correct_it() {
+    let space = space("type=csv, path=\"in/${start}.csv\"", "mode=merge)\n  @interval(day");
+    space.write("in/2026-01-01.csv", "id,at,amount\n1,,10\n");
+    space.write("in/2026-01-02.csv", "id,at,amount\n1,,20\n");
+    let run = |day: &str, more: &[&str]| space.runi(&[&["run", "--start", day, "--end", day], more].concat()).exits(0);
+    assert!(!run("2026-01-02", &[]).stderr.contains("Warning"));
+    run("2026-01-01", &[]).stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --again`"]);
+    run("2026-01-02", &["--again"]);
+    assert_eq!(space.text("out/list.csv"), "id,amount\n1,20\n");
+}

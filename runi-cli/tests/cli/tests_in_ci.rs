@@ -1,4 +1,4 @@
-//! The formats of `runi test`, the selection of tests, flakes, and `--watch`.
+//! The formats of `runi test`, the selection of tests, flakes, and the tests of `runi watch`.
 
 use crate::support::Space;
 use std::io::{BufRead, BufReader};
@@ -112,18 +112,14 @@ fn a_test_that_fails_only_sometimes_is_a_flake() {
     done.stdout_has(&["FLAKY example Double: twice", " of 40 runs"]).stderr_has(&["0 passed, 0 failed, 1 flaky"]);
 }
 
-/// A running `runi test --watch`, with the lines of both of its streams in their order.
+/// A running `runi watch`, with the lines of both of its streams in their order.
 struct Watcher(Child, Receiver<String>);
 
 impl Watcher {
     fn start(space: &Space, more: &[&str]) -> Self {
         let (output, input) = std::io::pipe().unwrap();
-        let child = space
-            .command(&[&["test", "--watch"], more].concat())
-            .stdout(Stdio::from(input.try_clone().unwrap()))
-            .stderr(input)
-            .spawn()
-            .unwrap();
+        let child =
+            space.command(&[&["watch"][..], more].concat()).stdout(Stdio::from(input.try_clone().unwrap())).stderr(input).spawn().unwrap();
         let (sender, lines) = channel();
         std::thread::spawn(move || BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Self(child, lines)
@@ -162,7 +158,7 @@ fn watching_runs_what_an_edit_touches() {
     save("features/steps.dsl", &STEP.replace("* 2", "* 3"));
     let mut seen = watcher.until(&format!("FAILED {EXAMPLE}"));
     save("features/steps.dsl", STEP.split("* 2").next().unwrap().replace("= $column", "= (").as_str());
-    seen += &watcher.until("Waiting");
+    seen += &watcher.until("1 error");
     save("features/steps.dsl", STEP);
     seen += &watcher.until(&format!("ok {EXAMPLE}"));
     for title in ["first", "second"] {

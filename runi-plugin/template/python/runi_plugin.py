@@ -1,5 +1,6 @@
 """Talks to Runi. You should not have to change this file. It needs `pip install pyarrow`."""
 
+import contextlib
 import json
 import os
 import sys
@@ -19,8 +20,8 @@ def function(code):
     """Adds a function with the name of `code`."""
 
     def call(content):
-        values = code(*(column.combine_chunks() for column in _decode(content).columns))
-        return _encode(pa.table({"value": values}))
+        values = code(*pa.ipc.open_stream(content).read_next_batch().columns)
+        return _encode(pa.table([values], ["value"]))
 
     _calls[code.__name__] = call
     return code
@@ -60,6 +61,7 @@ def writer(name):
 def serve():
     """Answers calls until Runi ends."""
     threading.Thread(target=_end_with, args=(os.getppid(),), daemon=True).start()
+    _widen_pipes()
     # pyarrow imports more when it is first used, which would use up the fuel of the first call.
     _encode(_table([{"a": 1}]).sort_by("a"))
     _send({"protocol": 1})
@@ -77,6 +79,15 @@ def serve():
             _send({"failure": _describe(error), "error": str(error)})
         else:
             _send({"length": len(result)}, result)
+
+
+def _widen_pipes():
+    """Lets a whole batch fit into each pipe. Only Linux can do this."""
+    with contextlib.suppress(ImportError, AttributeError, OSError):
+        import fcntl
+
+        for pipe in (sys.stdin, _answers):
+            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 1 << 20)
 
 
 def _end_with(parent):
@@ -112,8 +123,8 @@ def _plain(kind):
 
 
 def _encode(table):
-    schema = pa.schema([field.with_type(_plain(field.type)) for field in table.schema], table.schema.metadata)
-    table = table if schema == table.schema else table.cast(schema)
+    if any(_plain(kind) != kind for kind in table.schema.types):
+        table = table.cast(pa.schema([field.with_type(_plain(field.type)) for field in table.schema], table.schema.metadata))
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, table.schema) as stream:
         stream.write_table(table)

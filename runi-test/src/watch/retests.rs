@@ -45,8 +45,6 @@ pub struct Tested {
     pub unchanged: usize,
     /// How many of the other tests have failed.
     pub still_failing: usize,
-    /// Whether a test of the last round has changed or is gone.
-    pub has_lost_tests: bool,
 }
 
 impl Tested {
@@ -130,7 +128,6 @@ impl Retests {
 
         let (count, still_failing) = (unchanged.len(), unchanged.values().filter(|passed| !**passed).count());
         let doubted = std::mem::take(&mut self.doubted);
-        let has_lost_tests = count < self.known.len() + doubted.len();
         self.known = unchanged;
         for (fingerprint, test) in new.into_iter().zip(&results).filter_map(|(fingerprint, test)| Some((fingerprint?, test))) {
             if is_settled || doubted.contains(&fingerprint) {
@@ -139,6 +136,6 @@ impl Retests {
                 self.doubted.insert(fingerprint);
             }
         }
-        Ok(Ok(Tested { results, unchanged: count, still_failing, has_lost_tests }))
+        Ok(Ok(Tested { results, unchanged: count, still_failing }))
     }
 }

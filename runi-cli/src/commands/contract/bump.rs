@@ -1,6 +1,6 @@
 //! `runi contract bump`: raises versions to match the changes since the base.
 
-use crate::cli::Global;
+use crate::cli::{DiagnosticFormat, Global};
 use crate::comparison::{self, Comparison};
 use crate::error::{CommandError, Exit};
 use crate::files;
@@ -36,6 +36,13 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
     let (workspace, report) = workspace::check(global)?;
     for name in &args.names {
         super::select(&workspace, &report, Some(name))?;
+    }
+    // A file that could not be compared may have the greatest change.
+    if report.has_errors() {
+        workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
+        return Err(
+            CommandError::problems("the workspace has errors, so no version was raised").hint("correct them, and repeat this command")
+        );
     }
     let mut raised = 0;
     for item in diff.items.iter().filter(|item| item.item.kind == ItemKind::Contract) {

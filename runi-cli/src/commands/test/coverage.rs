@@ -13,7 +13,7 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub(crate) struct CoverageArgs {
     /// List what no test reaches, and write coverage.json, lcov.info and index.html
-    #[arg(long, conflicts_with_all = ["artifact", "watch"])]
+    #[arg(long, conflicts_with_all = ["artifact"])]
     pub coverage: bool,
     /// Directory for the reports of --coverage
     #[arg(long, value_name = "DIR", default_value = ".runi/coverage", requires = "coverage")]

@@ -23,7 +23,7 @@ pub(crate) enum TestFormat {
 }
 
 /// Such as `3 passed, 1 failed, 1 flaky`.
-pub(super) fn counts(tests: &[TestRuns]) -> String {
+pub(crate) fn counts(tests: &[TestRuns]) -> String {
     let flaky = tests.iter().filter(|test| test.flaky).count();
     let failed = tests.iter().filter(|test| !test.result.is_ok()).count() - flaky;
     let updated = tests.iter().filter(|test| matches!(test.result.outcome, Outcome::Updated)).count();

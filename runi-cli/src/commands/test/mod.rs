@@ -6,9 +6,8 @@ mod formats;
 mod mutants;
 mod properties;
 mod update;
-mod watch;
 
-pub(super) use watch::print_tested;
+pub(super) use formats::counts;
 
 use crate::artifact;
 use crate::cli::Global;
@@ -34,7 +33,7 @@ use tempfile::TempDir;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
+    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n`runi watch` tests after each edit.\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
 )]
 pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
@@ -60,12 +59,6 @@ pub(crate) struct TestArgs {
     /// Run each test N times to find flakes (default: only a test that fails runs again)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["update", "review"])]
     pub repeat: Option<u32>,
-    /// After each change of a file, run the tests that it touches
-    #[arg(long, conflicts_with_all = ["artifact", "update", "review", "format", "changed_since", "partition"])]
-    pub watch: bool,
-    /// Find changes by the times of files, for example in a network file system
-    #[arg(long, requires = "watch")]
-    pub poll: bool,
     #[command(flatten)]
     pub coverage: coverage::CoverageArgs,
     #[command(flatten)]
@@ -76,9 +69,6 @@ pub(crate) struct TestArgs {
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     args.synthetic.check()?;
-    if args.watch {
-        return watch::exec(args, global, shell);
-    }
     if args.mutation.mutants {
         return mutants::exec(args, global, shell);
     }

@@ -20,7 +20,7 @@ pub(crate) struct PropertyArgs {
     pub properties: bool,
     /// Propose `Examples:` tables for what no test covers, and add them to the features if you agree
     #[arg(long, groups = ["synthetic", "writes"])]
-    #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "watch", "coverage", "mutants"])]
+    #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "coverage", "mutants"])]
     pub write_examples: bool,
     /// Another seed gives other rows for --properties and --write-examples (default: 0)
     #[arg(long, value_name = "N", conflicts_with = "mutants")]

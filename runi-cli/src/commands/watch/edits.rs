@@ -2,7 +2,7 @@
 //!
 //! An event only says when to look. Two listings say what has changed, so it does not matter in which steps an editor saves.
 
-use crate::changes::{Changes, walk};
+use super::changes::{Changes, walk};
 use runi_test::watch::Inputs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;

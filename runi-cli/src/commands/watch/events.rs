@@ -2,9 +2,9 @@
 
 use crate::cli::DiagnosticFormat;
 use crate::commands::run::print_outcome;
-use crate::commands::test::print_tested;
+use crate::commands::test::counts;
 use crate::error::CommandError;
-use crate::render::text::plural;
+use crate::render::text::{elapsed, plural};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use runi_engine::run::RunOutcome;
@@ -54,9 +54,11 @@ impl Events<'_> {
     }
 
     pub(super) fn tested(&self, tested: &Tested, start: Instant) {
-        let Tested { results, unchanged, still_failing, .. } = tested;
+        let Tested { results, unchanged, still_failing } = tested;
         let event = || json!({ "event": "tested", "ran": results.len(), "unchanged": unchanged, "still_failing": still_failing });
-        self.print(event, |shell| print_tested(tested, start, shell));
+        let failing = if *still_failing > 0 { format!(", of which {still_failing} failed") } else { String::new() };
+        let text = format!("{} in {}; {unchanged} unchanged{failing}", counts(results), elapsed(start));
+        self.print(event, |shell| shell.status(if tested.is_ok() { Tone::Good } else { Tone::Bad }, "Tested", &text));
     }
 
     pub(super) fn run(&self, outcome: &RunOutcome) {

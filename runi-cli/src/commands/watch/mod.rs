@@ -1,5 +1,6 @@
 //! `runi watch`: after each edit, checks the workspace, and tests and runs what the edit touches.
 
+mod changes;
 mod edits;
 mod events;
 mod runs;

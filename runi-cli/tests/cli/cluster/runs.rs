@@ -343,3 +343,20 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
     let log = cluster.text(root, &["logs", SCENARIO]);
     assert!(log.contains("E1103") && log.contains("sbom.cdx.json") && !space.exists(output), "{log}");
 }
+
+#[test]
+fn each_list_is_also_json() {
+    let space = crate::support::Space::rows("id,name\n1,a\n");
+    let cluster = Cluster::start(space.root());
+    let json = |command: &str| -> serde_json::Value {
+        let arguments: Vec<&str> = command.split(' ').chain(["--format", "json"]).collect();
+        serde_json::from_str(&cluster.text(space.root(), &arguments)).unwrap()
+    };
+    assert_eq!(json("plan")["actions"][0]["scenario"], "copy-rows");
+    cluster.text(space.root(), &["apply", "--wait"]);
+    cluster.store_secret(space.root(), "rows/key");
+    assert_eq!(json("why copy-rows")["run"]["scenario"], "copy-rows");
+    assert_eq!(json("secret list")[0]["name"], "key");
+    assert_eq!(json("cluster status")["members"][0]["leader"], true);
+    assert_eq!(json("auth list")[0]["name"], json("auth tokens")[0]["account"]);
+}

@@ -51,7 +51,13 @@ fn a_component_gets_no_authority() {
 #[test]
 fn a_component_remembers_nothing() {
     let space = with_steps("  @step(name=Twice)\n    @do name = same(same(name))");
-    space.write(CODE, component("(if (global.get $calls) (then unreachable)) (global.set $calls (i32.const 1))", &[]));
+    // It leaves a mark in a variable, beside its constants, in its first memory, and in a small and a large memory that it has added.
+    let mark = |at| format!("(if (i32.load (i32.const {at})) (then unreachable)) (i32.store (i32.const {at}) (i32.const 1))");
+    let marks = [1028, 60_000, 1_000_000, 6_000_000].map(mark).concat();
+    let body = format!(
+        "(if (global.get $calls) (then unreachable)) (global.set $calls (i32.const 1)) (drop (memory.grow (i32.const 100))) {marks}"
+    );
+    space.write(CODE, component(&body, b"data"));
     space.runi(&["run"]).exits(0);
 }
 
@@ -102,4 +108,32 @@ fn a_program_needs_permission_and_has_limits() {
         space.write("Runi.toml", manifest.clone() + settings);
         fails(&space, code, &parts);
     }
+}
+
+#[test]
+fn calls_wait_while_others_have_all_memories() {
+    let space = with_steps(FUNCTION);
+    // Each call needs as many memories as it may have, so that few calls can run at a time.
+    let busy = "(loop $again (br_if $again (i32.lt_u (local.tee $at (i32.add (local.get $at) (i32.const 1))) (i32.const 50000000))))";
+    let text = include_str!("component.wat").replacen("(global $free", &format!("{} (global $free", "(memory 1)".repeat(15)), 1);
+    space.write(CODE, wat::parse_str(text.split_once('\n').unwrap().1.replace("BODY", busy)).unwrap());
+    space.write("Runi.toml", space.text("Runi.toml") + "fuel = 90_000_000_000");
+    let feature = space.text(super::FEATURE);
+    for copy in 0..6 {
+        space.write(
+            &format!("features/{copy}.dsl"),
+            feature.replace("Scenario: ", &format!("Scenario: N{copy} ")).replace("out/", &format!("out/{copy}/")),
+        );
+    }
+    space.runi(&["run", "--jobs", "7"]).exits(0);
+    assert_eq!(space.text("out/5/rows.csv"), space.text("out/rows.csv"));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_component_runs_without_the_addresses_for_a_pool() {
+    let space = with_steps(FUNCTION);
+    let mut limited = std::process::Command::new("sh");
+    limited.args(["-c", "ulimit -v 50000000 && exec \"$0\" run", env!("CARGO_BIN_EXE_runi")]).current_dir(space.root());
+    CommandResult::new(limited.output().unwrap(), &["run"]).exits(0);
 }

@@ -62,6 +62,9 @@ fn a_review_shows_who_uses_a_changed_plugin() {
     space.replace(FEATURE, "name = name", "name = same(name)");
     space.write("Runi.toml", space.text("Runi.toml") + "memory = \"1GiB\"\n");
     assert!(!diff().contains("P004"));
+    space.replace("Runi.toml", "1GiB", "1MiB");
+    assert!(diff().contains("the settings of the plugin `echo` changed: `memory`"));
+    space.replace("Runi.toml", "1MiB", "1GiB");
     space.write(CODE, component("nop", &[]));
     space.write("Runi.toml", space.text("Runi.toml") + "hosts = [\"https://example.com\"]\n");
     let found = diff();

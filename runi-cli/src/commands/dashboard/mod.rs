@@ -1,6 +1,9 @@
 //! `runi dashboard`: passes the pages of the cluster on to a browser on this machine. The browser needs no token, and need not trust the
 //! certificate of the cluster.
 
+mod files;
+
+use crate::cli::Global;
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
@@ -13,6 +16,7 @@ use runi_catalog::pages::{SIGN_IN, notice};
 use runi_catalog::web::{self, LOCAL_HOSTS, asset, check_site, html};
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -20,12 +24,15 @@ use tokio::sync::oneshot;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "It prints an address for your browser, and goes on until you press Ctrl+C. The pages show what your account may see. Without a cluster, use `runi docs build`.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412"
+    after_help = "It prints an address for your browser, and goes on until you press Ctrl+C. The pages show what your account may see.\n\nWith `--out`, it needs no cluster. The files show the runs in the log of this workspace, and have no rows of your data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
 )]
 pub(crate) struct DashboardArgs {
     /// Port on this machine (default: any that is free)
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
+    /// Write the pages of the workspace to this directory, and replace earlier ones
+    #[arg(long, value_name = "DIR", conflicts_with = "port")]
+    pub out: Option<PathBuf>,
 }
 
 /// A page that a browser wants, and where the answer goes.
@@ -37,8 +44,12 @@ struct Proxy {
     wishes: mpsc::Sender<Wish>,
 }
 
-pub(super) fn exec(args: &DashboardArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect().map_err(|error| error.hint("`runi docs build` writes the pages of a workspace without a cluster"))?;
+pub(super) fn exec(args: &DashboardArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if let Some(out) = &args.out {
+        return files::write(out, global, shell);
+    }
+    let cluster =
+        Cluster::connect().map_err(|error| error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster"))?;
     let runtime = super::agent::runtime()?;
     let in_use = |error| CommandError::environment(format!("cannot listen on this machine: {error}")).hint("`--port` names another port");
     let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, args.port.unwrap_or_default()))).map_err(in_use)?;

@@ -32,23 +32,23 @@ const REPORTED: &[Open] = &[
     linux::Events::open,
 ];
 
-pub(crate) struct Changes {
+pub(super) struct Changes {
     root: PathBuf,
     source: Box<dyn Source>,
 }
 
 impl Changes {
-    pub(crate) fn new(root: &Path, poll: bool) -> Self {
+    pub(super) fn new(root: &Path, poll: bool) -> Self {
         let reported = REPORTED.iter().filter(|_| !poll).find_map(|open| open(root));
         Self { root: root.to_owned(), source: reported.unwrap_or_else(|| Box::new(Listing::of(root))) }
     }
 
     /// Whether something has changed since the last [`Self::wait`].
-    pub(crate) fn are_waiting(&self) -> bool {
+    pub(super) fn are_waiting(&self) -> bool {
         self.source.has_changes(&self.root)
     }
 
-    pub(crate) fn wait(&mut self, stops: Stops<'_>) {
+    pub(super) fn wait(&mut self, stops: Stops<'_>) {
         if self.source.wait(&self.root, stops).is_none() {
             *self = Self::new(&self.root, true);
         }
@@ -85,7 +85,7 @@ impl Source for Listing {
 }
 
 /// Visits everything below `root`, and each directory before it is read. Links are not followed.
-pub(crate) fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
+pub(super) fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
     let mut open = vec![root.to_owned()];
     while let Some(directory) = open.pop() {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();

@@ -1,0 +1,69 @@
+//! `runi dashboard --out`: writes the pages for a workspace, with the runs in its log.
+
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use runi_catalog::Catalog;
+use runi_catalog::pages::{self, ASSETS, Name};
+use runi_engine::record::RunLog;
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::SystemTime;
+
+pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], false, shell)? {
+        Ok(selected) => selected,
+        Err(exit) => return Ok(exit),
+    };
+    let root = workspace::root(global)?;
+    let environment = workspace.environment();
+    let catalog = Catalog::new(&workspace.manifest().name, &environment.name, environment.outputs.as_deref(), &pipelines);
+    let records = RunLog::at(&root).records()?;
+    let out = global.directory().join(out);
+    let mut earlier = earlier_files(&out)?;
+    let mut write = |name: &str, text: &str| {
+        let path = out.join(name);
+        replace(&path, text, earlier.remove(name)).map_err(CommandError::io("write", &path))
+    };
+    // The style comes first, because it marks the directory as one of this command.
+    ASSETS.iter().try_for_each(|asset| write(asset.name, asset.text))?;
+    pages::write_all(&catalog, &records, SystemTime::now(), &mut write)?;
+    for name in earlier {
+        std::fs::remove_file(out.join(&name)).map_err(CommandError::io("remove", out.join(&name)))?;
+    }
+    shell.status(
+        Tone::Good,
+        "Built",
+        &format!("the pages of {}; open this file in a browser", plural(catalog.datasets.len() as u64, "dataset")),
+    );
+    shell.print(&out.join(Name::Datasets.file()).display().to_string());
+    Ok(Exit::Ok)
+}
+
+/// The files of an earlier build. Creates the directory if it is missing.
+fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
+    let list = || -> io::Result<BTreeSet<String>> {
+        std::fs::create_dir_all(out)?;
+        std::fs::read_dir(out)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    };
+    let mut names = list().map_err(|error| CommandError::io("use", out)(error).hint("`--out` names another directory"))?;
+    let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
+    names.retain(|name| is_asset(name) || Name::parse(name).is_some());
+    match names.first() {
+        Some(name) if !names.iter().any(is_asset) => {
+            Err(CommandError::usage(format!("`{}` has `{name}` of another site", out.display())).hint("`--out` names another directory"))
+        }
+        _ => Ok(names),
+    }
+}
+
+/// An earlier file may be a link, which must not be followed.
+fn replace(path: &Path, text: &str, exists: bool) -> io::Result<()> {
+    if exists {
+        std::fs::remove_file(path)?;
+    }
+    std::fs::File::create_new(path)?.write_all(text.as_bytes())
+}
