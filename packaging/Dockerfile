@@ -2,5 +2,6 @@
 FROM gcr.io/distroless/cc-debian12:nonroot
 ARG TARGETPLATFORM
 COPY ${TARGETPLATFORM}/runi /usr/local/bin/runi
+COPY ${TARGETPLATFORM}/LICENSE ${TARGETPLATFORM}/NOTICES /usr/share/doc/runi/
 WORKDIR /workspace
 ENTRYPOINT ["/usr/local/bin/runi"]

@@ -14,6 +14,10 @@ main() {
     from="$releases/latest/download"
   fi
   bin="${RUNI_BIN:-$HOME/.local/bin}"
+  case "$bin" in
+    /*) ;;
+    *) bin="$PWD/$bin" ;;
+  esac
   case "$(uname -s)-$(uname -m)" in
     Linux-x86_64) target=x86_64-unknown-linux-gnu ;;
     Linux-aarch64 | Linux-arm64) target=aarch64-unknown-linux-gnu ;;

@@ -1,4 +1,4 @@
-"""Packs a binary of runi as an archive and as a Python wheel: `pack.py BINARY TARGET DIRECTORY`.
+"""Packs a binary of runi as an archive and as a Python wheel: `pack.py BINARY NOTICES TARGET DIRECTORY`.
 
 Equal binaries give equal bytes: times, owners and orders are fixed.
 """
@@ -39,7 +39,7 @@ def archive(files):
     return packed.getvalue()
 
 
-def wheel(binary, target, compression=zipfile.ZIP_DEFLATED):
+def wheel(binary, notices, target, compression=zipfile.ZIP_DEFLATED):
     """The name and the content of a wheel that installs the package in `python`, and the binary as a script."""
     name = f"runi-{version()}"
     platform = PLATFORMS[target]
@@ -58,6 +58,7 @@ def wheel(binary, target, compression=zipfile.ZIP_DEFLATED):
         (f"{name}.dist-info/METADATA", 0o644, metadata.encode() + (ROOT / "README.md").read_bytes()),
         (f"{name}.dist-info/WHEEL", 0o644, f"Wheel-Version: 1.0\nGenerator: runi\nRoot-Is-Purelib: false\nTag: py3-none-{platform}\n".encode()),
         (f"{name}.dist-info/licenses/LICENSE", 0o644, (ROOT / "LICENSE").read_bytes()),
+        (f"{name}.dist-info/licenses/NOTICES", 0o644, notices),
     ]
     record = ""
     for path, _, content in files:
@@ -75,12 +76,12 @@ def wheel(binary, target, compression=zipfile.ZIP_DEFLATED):
 
 
 def main():
-    binary, target, directory = sys.argv[1:]
-    binary, directory = pathlib.Path(binary).read_bytes(), pathlib.Path(directory)
+    binary, notices, target, directory = sys.argv[1:]
+    binary, notices, directory = pathlib.Path(binary).read_bytes(), pathlib.Path(notices).read_bytes(), pathlib.Path(directory)
     directory.mkdir(parents=True, exist_ok=True)
     texts = [(name, 0o644, (ROOT / name).read_bytes()) for name in ("LICENSE", "README.md")]
-    (directory / f"runi-{target}.tar.gz").write_bytes(archive([("runi", 0o755, binary), *texts]))
-    name, content = wheel(binary, target)
+    (directory / f"runi-{target}.tar.gz").write_bytes(archive([("runi", 0o755, binary), ("NOTICES", 0o644, notices), *texts]))
+    name, content = wheel(binary, notices, target)
     (directory / name).write_bytes(content)
 
 

@@ -6,7 +6,25 @@ on:
 permissions:
   contents: read
 jobs:
+  # The tag has the version of the sources and a date in the changelog, and CI has passed for its commit.
+  ready:
+    runs-on: ubuntu-latest
+    permissions:
+      actions: read
+      contents: read
+    env:
+      TAG: ${{ github.ref_name }}
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: |
+          grep -qx "version = \"${TAG#v}\"" Cargo.toml
+          grep -q "^## \[${TAG#v}\] - 2" CHANGELOG.md
+          gh run list --workflow ci.yml --commit "$(git rev-parse HEAD)" --status success --json databaseId --jq '.[].databaseId' | grep -q .
   build:
+    needs: ready
     strategy:
       matrix:
         include:
@@ -16,28 +34,19 @@ jobs:
           - { os: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
           - { os: macos-14, target: aarch64-apple-darwin }
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     env:
       TARGET: ${{ matrix.target }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # `rust-version` in Cargo.toml is the toolchain of a release, so that anybody can repeat the build.
+      - run: packaging/build.sh
       - run: |
-          version="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
-          rustup toolchain install "$version" --profile minimal --no-self-update
-          rustup default "$version"
-          cargo install --locked cargo-auditable
-      # The binary contains no path of this machine, and a list of its crates for `cargo audit bin`.
-      - run: |
-          export RUSTFLAGS="--remap-path-prefix=$PWD=/runi --remap-path-prefix=$HOME=/home"
-          cargo auditable build --release --locked --workspace --bin runi --features runi-cli/kafka-tls
-          strip target/release/runi
-          python3 packaging/pack.py target/release/runi "$TARGET" dist
-      - run: |
-          target/release/runi init orders
-          target/release/runi -C orders run
+          mkdir unpacked
+          tar -xzf "dist/runi-$TARGET.tar.gz" -C unpacked
+          unpacked/runi init orders
+          unpacked/runi -C orders run
           python3 -m venv venv
           venv/bin/pip install --no-index dist/*.whl
           venv/bin/python -c 'import runi; runi.test(directory="orders")'
@@ -45,8 +54,28 @@ jobs:
         with:
           name: ${{ matrix.repeated && 'repeated' || format('dist-{0}', matrix.target) }}
           path: dist
-  publish:
+  # It has a job of its own, so that it cannot change the files that are signed.
+  sbom:
     needs: build
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist-x86_64-unknown-linux-gnu
+      - run: mkdir program && tar -xzf runi-x86_64-unknown-linux-gnu.tar.gz -C program runi
+      - uses: anchore/sbom-action@v0
+        with:
+          path: program
+          format: cyclonedx-json
+          output-file: runi.cdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - uses: actions/upload-artifact@v4
+        with:
+          name: sbom
+          path: runi.cdx.json
+  publish:
+    needs: sbom
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -69,25 +98,26 @@ jobs:
         with:
           name: repeated
           path: repeated
+      - uses: actions/download-artifact@v4
+        with:
+          name: sbom
+          path: sbom
+      - run: cp sbom/runi.cdx.json dist/
       - run: for file in repeated/*; do cmp "$file" "dist/${file#repeated/}"; done
-      # Each tag has the version of the sources.
-      - run: grep -qx "version = \"${TAG#v}\"" Cargo.toml
+      # The links of the changelog have to work on the page of the release.
+      - run: |
+          awk -v heading="[${TAG#v}]" '$1 == "##" { inside = $2 == heading; next } inside' CHANGELOG.md |
+            sed -E "s|\]\(([^):]+)\)|](https://github.com/$GITHUB_REPOSITORY/blob/$TAG/\1)|g" > notes.md
       - run: |
           mkdir -p image/linux/amd64 image/linux/arm64
-          tar -xzf dist/runi-x86_64-unknown-linux-gnu.tar.gz -C image/linux/amd64 runi
-          tar -xzf dist/runi-aarch64-unknown-linux-gnu.tar.gz -C image/linux/arm64 runi
-      - uses: anchore/sbom-action@v0
-        with:
-          path: image/linux/amd64
-          format: cyclonedx-json
-          output-file: dist/runi.cdx.json
-          upload-artifact: false
-          upload-release-assets: false
+          tar -xzf dist/runi-x86_64-unknown-linux-gnu.tar.gz -C image/linux/amd64
+          tar -xzf dist/runi-aarch64-unknown-linux-gnu.tar.gz -C image/linux/arm64
       - run: cd dist && sha256sum -- * > SHA256SUMS
       - uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: dist/SHA256SUMS
-      - run: gh release create "$TAG" --verify-tag --generate-notes dist/*
+      # If a later step fails, this job can run again.
+      - run: gh release view "$TAG" || gh release create "$TAG" --verify-tag --notes-file notes.md dist/*
       - uses: docker/setup-buildx-action@v3
       - uses: docker/login-action@v3
         with:
@@ -107,3 +137,4 @@ jobs:
       - uses: pypa/gh-action-pypi-publish@v1.13.0
         with:
           packages-dir: wheels
+          skip-existing: true
