@@ -53,7 +53,8 @@ pub(crate) fn content(page: &Page) -> Markup {
     }
     let mut text = String::new();
     pulldown_cmark::html::push_html(&mut text, changed.into_iter());
-    PreEscaped(text)
+    // A screen reader would announce a heading without a text.
+    PreEscaped(text.replace("<th></th>", "<td></td>"))
 }
 
 /// `info` has the language, and perhaps `file=PATH`.

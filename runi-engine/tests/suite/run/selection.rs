@@ -38,7 +38,8 @@ fn an_error_in_a_contract_only_stops_scenarios_that_use_it() {
             ("rows.csv", "id\n1\n"),
         ])
     };
-    assert_eq!(codes(&runnable(&files(ROW, &again), &["first"])), ["E0605"], "which of two contracts is meant");
+    // The missing contract of the other scenario could have said that these rows are sensitive.
+    assert_eq!(codes(&runnable(&files(ROW, &again), &["first"])), ["E0605", "E0101"], "which of two contracts is meant");
     assert_eq!(codes(&runnable(&files(sound, wrong), &["first"])), ["E0302"], "the contract's own error");
     let fine = runnable(&files(ROW, wrong), &["first"]);
     assert_eq!((codes(&fine), fine.pipelines.len(), fine.is_complete), (vec![], 1, true));
