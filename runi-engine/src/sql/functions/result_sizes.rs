@@ -60,6 +60,12 @@ pub(crate) fn total_size(values: &ArrayRef) -> u64 {
         // The first four bytes of a view are the length.
         return texts.views().iter().map(|view| u64::from(*view as u32)).sum();
     }
+    if let Some(texts) = values.as_string_opt::<i32>()
+        && texts.null_count() == 0
+        && let [first, .., last] = texts.value_offsets()
+    {
+        return u64::from(last.abs_diff(*first));
+    }
     match Argument::new(&ColumnarValue::Array(Arc::clone(values))) {
         Ok(measured) if measured.lengths.is_some() => (0..values.len()).map(|row| measured.size(row)).fold(0, u64::saturating_add),
         _ => values.to_data().get_slice_memory_size().unwrap_or(0) as u64,
