@@ -60,7 +60,7 @@ def measure(runi, space, variables):
     cpu = lambda: sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     start = time.perf_counter(), cpu()
     done = subprocess.run([runi, "run"], cwd=space, env=os.environ | variables, capture_output=True, text=True)
-    assert done.returncode == 0 and "Telemetry" not in done.stderr, done.stderr
+    assert done.returncode == 0 and "telemetry:" not in done.stderr, done.stderr
     return time.perf_counter() - start[0], cpu() - start[1]
 
 

@@ -115,20 +115,20 @@ def setup(args, root):
     sql(f"create role \"Ann\" login password '{args.password}'; grant usage on schema shop to \"Ann\"")
     space = Space(args, root, url=args.url.replace("tests@", "Ann@"))
 
-    def mend(code):
+    def correct(code):
         said = space.run("run", exit=4)
         assert code in said, said
         sql(re.search(r"run `([^`]+)`", said)[1])
 
     if sql("show wal_level") != "logical":
-        mend("E2201")
+        correct("E2201")
         restart("fast")
     for code in ["E2202", "E2202", "E2204", "E2203", "E2202"]:
-        mend(code)
+        correct(code)
     space.catch_up()
     for change in ["drop table shop.orders", "set table shop.orders where (id > 1)", "set (publish = 'insert')"]:
         sql(f"alter publication runi {change}; update shop.orders set amount = amount + 1")
-        mend("E2203")
+        correct("E2203")
         space.catch_up(reloads="publication")
 
 

@@ -151,7 +151,7 @@ console.log("the documentation works as files, and finds what `runi docs WORDS` 
 
 await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
 runi("apply", "--wait");
-runi("annotate", "out/silver/trades", "known-issue", MARKUP);
+runi("catalog", "out/silver/trades", "--annotate", `known-issue=${MARKUP}`);
 const local = `${await start(["dashboard"], "stdout", /^http/)}index.html`;
 await investigate(await open("desktop"), local);
 for (const screen in SCREENS) assert.ok((await crawl(await open(screen), local, screen)).includes("machines"));

@@ -149,9 +149,9 @@ Scenario: Orders
 def replays_add_once(args, root):
     space = workspace(args, root, "replay", {"features/replay.dsl": REPLAY, "in/a.jsonl": orders([1])})
     space.run("run")
-    space.run("replay", "orders", "--export", "mended.jsonl")
-    space.write("mended.jsonl", space.read("mended.jsonl").replace('"-1"', '"1.5"'))
-    for process in [space.start("replay", "orders", "--from", "mended.jsonl") for _ in range(3)]:
+    space.run("replay", "orders", "--export", "corrected.jsonl")
+    space.write("corrected.jsonl", space.read("corrected.jsonl").replace('"-1"', '"1.5"'))
+    for process in [space.start("replay", "orders", "--from", "corrected.jsonl") for _ in range(3)]:
         space.finish(process)
     space.write("in/b.jsonl", orders([2]))
     space.run("run")

@@ -28,7 +28,7 @@ def compare(runi, project, root):
     """Returns the differences. The project's profile must name a file of DuckDB in its directory."""
     shutil.copytree(project, root / "project")
     os.chdir(root / "project")
-    imported = subprocess.run([runi, "import", "dbt", ".", "--to", "../runi", "--format", "json"], capture_output=True, text=True)
+    imported = subprocess.run([runi, "import", "dbt", ".", "--out", "../runi", "--format", "json"], capture_output=True, text=True)
     report = json.loads(imported.stdout)
     problems = [f"{found['subject']}: {found['reason']}" for found in report["findings"] if found["effect"] == "not_imported"]
     space = Workspace(runi, root / "runi", {})

@@ -104,10 +104,10 @@ def main():
                 assert json.loads(credentials.read_text())["token"] not in ("runi_expired", known["token"])
                 print("  and again without anybody")
             assert issuer in call(admin, "auth", "list")
-            call(admin, "auth", "distrust", issuer)
+            call(admin, "auth", "trust", "--undo", issuer)
             refused = subprocess.run([runi, "cluster", "status"], env=ada, cwd=home, capture_output=True, text=True, timeout=60)
             assert refused.returncode == 4, refused
-            print("refused after `runi auth distrust`")
+            print("refused after `runi auth trust --undo`")
         finally:
             for process in started:
                 process.kill()

@@ -190,7 +190,7 @@ def test(options, directory, servers):
 
     def runi(*arguments, code=0, **variables):
         done = subprocess.run([options.runi, *arguments], cwd=workspace, env=environment | variables, capture_output=True, text=True)
-        assert done.returncode == code and "Telemetry" not in done.stderr, (arguments, done.returncode, done.stderr)
+        assert done.returncode == code and "telemetry:" not in done.stderr, (arguments, done.returncode, done.stderr)
         return done.stdout
 
     def lines(path):

@@ -5,7 +5,7 @@ The first line of a block of code says what to do with it:
     LANGUAGE file=PATH     write the file; `append=PATH` adds to it
     diff file=PATH         change the file
     sh                     run the commands in the reader's terminal; `sh skip` leaves them out
-    sh terminal=NAME       start the command in another terminal; `<!-- stop NAME -->` presses Ctrl+C there
+    sh terminal=NAME       start the command in another terminal; `<!-- stop NAME -->` presses Ctrl-C there
     console                run each line with `$`, which has to print the lines below it, and perhaps others; `…` is any text
     console wait           the same, but try again for a while
 

@@ -13,7 +13,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.scenario }} in {{ $labels.environment }} is late for its schedule."
-          description: "`runi schedules --late` says by how much, and why."
+          description: "`runi ps --late` says by how much, and why."
       - alert: RuniDataIsOld
         expr: max without (instance) (runi_last_run_failed_checks{kind="freshness"}) > 0
         labels: { severity: warning }

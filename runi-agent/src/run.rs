@@ -18,7 +18,7 @@ use runi_telemetry::{OwnPlace, Work};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
@@ -343,7 +343,7 @@ struct Pending {
 async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> String {
     let Some(mut stderr) = stderr else { return String::new() };
     let pending = Mutex::new(Pending::default());
-    let lock = || pending.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || runi_model::lock(&pending);
     let read = async {
         let mut part = [0; 8 << 10];
         while let Ok(length @ 1..) = stderr.read(&mut part).await {

@@ -113,10 +113,6 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
     }
 }
 
-fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&Node, &SourceNode)> {
-    pipeline.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None })
-}
-
 /// The names of the sources from which a sink gets its rows.
 fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
     let mut reached = BTreeSet::from([sink.input]);
@@ -129,7 +125,7 @@ fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
         }
     }
     let is_read = |node: &Node| sink.route == Route::Invalid || reached.contains(&node.id);
-    sources(pipeline).filter(|(node, _)| is_read(node)).map(|(node, _)| node.name.as_str()).collect()
+    pipeline.sources().filter(|(node, _)| is_read(node)).map(|(node, _)| node.name.as_str()).collect()
 }
 
 impl Catalog {
@@ -144,12 +140,13 @@ impl Catalog {
         let paths = |sink: &SinkNode| [Some(sink.location.path.clone()), sink.location.partition_files(&sink.partition)];
         let writers = sinks().map(|(_, sink)| (None, paths(sink)));
         let read = |(_, source): (_, &'_ SourceNode)| source.location.format.record_format();
-        let readers = pipelines.iter().flat_map(sources).map(|both| (Some((both.1.location.path.as_str(), read(both))), [None, None]));
+        let sources = pipelines.iter().flat_map(Pipeline::sources);
+        let readers = sources.map(|both| (Some((both.1.location.path.as_str(), read(both))), [None, None]));
         let graph = Graph::new(writers.chain(readers).map(|(read, paths)| (read, paths.into_iter().flatten())));
         let (mut next_source, mut next_sink) = (written.len().., written.iter());
         for pipeline in pipelines {
             let mut datasets: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-            for ((node, source), at) in sources(pipeline).zip(&mut next_source) {
+            for ((node, source), at) in pipeline.sources().zip(&mut next_source) {
                 let mut found: Vec<usize> = graph.upstream(at).iter().filter_map(|sink| written.get(*sink).copied()).collect();
                 if found.is_empty() {
                     found.push(catalog.add_input(pipeline, node, source));

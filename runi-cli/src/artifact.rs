@@ -57,15 +57,15 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
             let exit = workspace::exit_of_errors(&errors);
             let report = Report { diagnostics: errors, sources, ..Report::default() };
             workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
-            shell.status(Tone::Bad, "Stopped", &format!("the workspace has errors in the environment `{environment}`"));
+            shell.status(Tone::Bad, "Stopped", &format!("because the workspace has errors in the environment `{environment}`"));
             return Ok(Err(exit));
         }
         Err(error) => return Err(error.into()),
     };
     for missing in &contents.missing_secrets {
-        shell.status(Tone::Warn, "Warning", &format!("{missing}, so only a cluster can run it there (E0609)"));
+        shell.warn(&format!("{missing}, so only a cluster can run it there (E0609)"));
     }
-    contents.missing_data.iter().for_each(|missing| shell.status(Tone::Warn, "Cannot test", missing));
+    contents.missing_data.iter().for_each(|missing| shell.warn(&format!("the artifact cannot be tested: {missing}")));
     contents.write(&layout)?;
     let artifact = Artifact::open(&Reference::newest(&layout))?;
     inputs.remember(contents.inputs, &artifact)?;

@@ -3,7 +3,7 @@
 use crate::cli::Global;
 use crate::error::CommandError;
 use crate::login::{Login, VARIABLE};
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::workspace;
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, GetStatusRequest, ListScenariosRequest, Run, Scenario};
@@ -94,7 +94,7 @@ impl Cluster {
     ) -> Result<T, CommandError> {
         let answer = self.call(async |client| call(client).await.map(Response::new))?;
         for warning in answer.metadata().get_all_bin(WARNING).iter().filter_map(|warning| warning.to_bytes().ok()) {
-            shell.status(Tone::Warn, "Warning", &String::from_utf8_lossy(&warning));
+            shell.warn(&String::from_utf8_lossy(&warning));
         }
         Ok(answer.into_inner())
     }

@@ -119,8 +119,9 @@ impl<'a> Schedule<'a> {
                 Ok(done) => done,
                 // Its runs report the problem, can be tried again, and do not stop other scenarios.
                 Err(error) => {
-                    let message = format!("which {}s of `{}` other machines have processed: {error}", unit.as_str(), pipeline.slug);
-                    shell.status(Tone::Warn, "Unknown", &message);
+                    let message =
+                        format!("cannot tell which {}s of `{}` other machines have processed: {error}", unit.as_str(), pipeline.slug);
+                    shell.warn(&message);
                     self.problem = Some(error.blame());
                     logged(pipeline, &RunLog::at(&self.options.root).records()?)
                 }
@@ -138,7 +139,7 @@ impl<'a> Schedule<'a> {
                 .partition(|interval| done.get(interval).is_none_or(|last| self.options.anew || is_outdated(*interval, last)));
             if !skipped.is_empty() {
                 let what = plural(skipped.len() as u64, unit.as_str());
-                shell.status(Tone::Note, "Done", &format!("{what} of `{}` before; `--again` runs them anew", pipeline.slug));
+                shell.status(Tone::Note, "Skipped", &format!("{what} of `{}`, which ran before; `--again` runs them anew", pipeline.slug));
             }
             warn_of_later(pipeline, &missing, &done, shell);
             all.extend(missing.iter().map(|interval| (interval.start(), pipeline.during(*interval))));
@@ -222,11 +223,7 @@ fn warn_of_later(pipeline: &Pipeline, missing: &[Interval], done: &BTreeMap<Inte
     } else {
         return;
     };
-    shell.status(
-        Tone::Warn,
-        "Warning",
-        &format!("{first} of `{}` runs after later {}s, {consequence}", pipeline.slug, first.unit.as_str()),
-    );
+    shell.warn(&format!("{first} of `{}` runs after later {}s, {consequence}", pipeline.slug, first.unit.as_str()));
 }
 
 /// The intervals of a scenario that have succeeded on this machine.
@@ -257,5 +254,5 @@ pub(crate) fn offer_readers(workspace: &Workspace, selected: &[Pipeline], args: 
         command += &format!(" --env {}", workspace.environment().name);
     }
     let names = quoted_list(&readers);
-    shell.status(Tone::Note, "Outdated", &format!("{names} may have read the earlier rows; `{command}` brings them up to date"));
+    shell.note(&format!("{names} may have read the earlier rows; `{command}` brings them up to date"));
 }

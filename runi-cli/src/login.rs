@@ -4,7 +4,7 @@ use crate::cluster::refused;
 use crate::error::CommandError;
 use crate::files;
 use crate::provider::{Confirmation, ask_again, of_job};
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider};
 use runi_api::{Credentials, Location, LoginsClient, secure_channel};
 use runi_sbom::SigningKey;
@@ -133,8 +133,7 @@ impl Login {
     pub(crate) fn replace(&self, shell: &Shell) -> Result<(), CommandError> {
         if let Some(other) = Self::read()?.filter(|known| known.authority != self.authority) {
             let kept = other.keep()?;
-            let message = format!("those for another cluster are now in `{}`; `{VARIABLE}` selects them", kept.display());
-            shell.status(Tone::Warn, "Credentials", &message);
+            shell.warn(&format!("the credentials for another cluster are now in `{}`; `{VARIABLE}` selects them", kept.display()));
         }
         self.write()
     }

@@ -40,7 +40,7 @@ pub(crate) fn get(
             let tree = if directory.is_empty() { tree } else { tree.other_workspace(directory) };
             let files = Package::of(&tree)?;
             for skipped in tree.problems() {
-                shell.status(Tone::Warn, "Left out", &format!("`{}`: {}", skipped.place.path, skipped.message));
+                shell.status(Tone::Warn, "Skipped", &format!("`{}`: {}", skipped.place.path, skipped.message));
             }
             (files, commit.id.to_string(), false)
         }
@@ -76,8 +76,7 @@ pub(crate) fn get(
 fn check_signatures(package: &str, artifact: &Artifact, global: &Global, shell: &Shell) -> Result<bool, CommandError> {
     let trust = Trust { workspace: None, purpose: Purpose::Packages, ..trust(None, global)? };
     if trust.keys.is_empty() {
-        let text = format!("the package `{package}` ({}), because this workspace trusts no keys", name(artifact));
-        shell.status(Tone::Warn, "Not verified", &text);
+        shell.warn(&format!("the package `{package}` ({}) is not verified, because this workspace trusts no keys", name(artifact)));
         return Ok(false);
     }
     let verification = verify(artifact, &trust);

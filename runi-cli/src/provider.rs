@@ -3,7 +3,7 @@
 //! A CI job has an identity of its own. People confirm theirs in a browser: on another device (RFC 8628), or on this one (RFC 8252, with PKCE).
 
 use crate::error::CommandError;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use oauth2::basic::{BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType};
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, Client, ClientId, ClientSecret, CsrfToken, DeviceAuthorizationUrl, EndpointNotSet, EndpointSet,
@@ -100,7 +100,7 @@ pub(crate) fn ask_user(provider: &Provider, location: &Location, is_here: bool, 
                 program.set_device_authorization_url(DeviceAuthorizationUrl::new(address).map_err(|error| failed(provider, error))?);
             let request = program.exchange_device_code().add_scopes(scopes).add_extra_param("nonce", location.audience());
             let device: StandardDeviceAuthorizationResponse = request.request(&send).map_err(|error| failed(provider, reason(error)))?;
-            shell.status(Tone::Note, "Open", &format!("{} and enter {}", device.verification_uri().as_str(), device.user_code().secret()));
+            shell.help(&format!("open {} and enter {}", device.verification_uri().as_str(), device.user_code().secret()));
             program
                 .exchange_device_access_token(&device)
                 .request(&send, std::thread::sleep, None)
@@ -117,7 +117,7 @@ pub(crate) fn ask_user(provider: &Provider, location: &Location, is_here: bool, 
             // Without this, many providers give no token that renews the login.
             let request = request.add_extra_param("prompt", "consent").add_extra_param("nonce", location.audience());
             let (address, state) = request.set_redirect_uri(Cow::Borrowed(&own)).url();
-            shell.status(Tone::Note, "Open", &format!("{address} to log in with `{}`", provider.issuer));
+            shell.help(&format!("open {address} to log in with `{}`", provider.issuer));
             let code = wait_for_browser(&listener, state.secret(), &provider.issuer).map_err(|error| failed(provider, error))?;
             let request = program.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(verifier);
             request.set_redirect_uri(Cow::Borrowed(&own)).request(&send).map_err(|error| failed(provider, reason(error)))?

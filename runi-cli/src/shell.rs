@@ -134,9 +134,24 @@ impl Shell {
         }
     }
 
-    /// Writes a right-aligned word and a text to stderr, unless `--quiet` is set.
+    /// Says what a command does or has done, unless `--quiet` is set. `word` is a verb, and `text` continues it.
     pub(crate) fn status(&self, tone: Tone, word: &str, text: &str) {
         self.message(&status_line(tone, word, text));
+    }
+
+    /// Says in a sentence that something may be wrong, although the command goes on.
+    pub(crate) fn warn(&self, text: &str) {
+        self.message(&format!("\x1b[1;33mwarning\x1b[0m: {text}"));
+    }
+
+    /// Says in a sentence what explains a result, such as why a list is empty.
+    pub(crate) fn note(&self, text: &str) {
+        self.message(&format!("\x1b[1;36mnote\x1b[0m: {text}"));
+    }
+
+    /// Says what to do next.
+    pub(crate) fn help(&self, text: &str) {
+        self.message(&format!("\x1b[1;36mhelp\x1b[0m: {text}"));
     }
 
     /// Writes an error and its hints to stderr, and returns the exit code.

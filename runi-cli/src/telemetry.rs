@@ -1,7 +1,7 @@
 //! Tells the receivers that the environment names about the runs of `runi run`, and says what they have missed.
 
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::workspace;
 use runi_engine::run::Progress;
 use runi_lang::workspace::Workspace;
@@ -27,13 +27,13 @@ const REPORT: Duration = Duration::from_secs(60);
 /// Reads the environment variables, and names the wrong ones.
 pub(crate) fn settings(shell: &Shell) -> Settings {
     let settings = Settings::from_environment();
-    settings.problems.iter().for_each(|problem| shell.status(Tone::Warn, "Telemetry", problem));
+    settings.problems.iter().for_each(|problem| shell.warn(&format!("telemetry: {problem}")));
     settings
 }
 
 fn report(delivery: &Delivery, shell: &Shell) {
     let Delivery { signal, receiver, dropped, reason, .. } = delivery;
-    shell.status(Tone::Warn, "Telemetry", &format!("`{receiver}` has missed {} ({signal}): {reason}", plural(*dropped, "message")));
+    shell.warn(&format!("telemetry: `{receiver}` has missed {} ({signal}): {reason}", plural(*dropped, "message")));
 }
 
 /// Waits a short time for the receivers.
@@ -211,7 +211,7 @@ impl Drop for Exports<'_> {
     fn drop(&mut self) {
         self.end();
         if let Some(Err(error)) = self.stored.take().map(|stored| stored.and_then(|()| self.write_metrics())) {
-            self.shell.status(Tone::Warn, "Telemetry", &format!("the metrics are not stored: {error}"));
+            self.shell.warn(&format!("telemetry: the metrics are not stored: {error}"));
         }
         close(&self.telemetry, self.shell);
     }

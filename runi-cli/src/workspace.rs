@@ -89,17 +89,17 @@ pub(crate) fn select(
         } else {
             print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         }
-        shell.status(Tone::Bad, "Stopped", "no scenario was run; `runi check` shows all problems");
+        shell.status(Tone::Bad, "Stopped", "before any scenario was run; `runi check` shows all problems");
         return Ok((workspace, selected));
     }
     for draft in &selected.drafts {
-        shell.status(Tone::Note, "Draft", &format!("`{draft}` has no sources and no sinks yet, so there is nothing to run"));
+        shell.note(&format!("`{draft}` has no sources and no sinks yet, so there is nothing to run"));
     }
     if workspace.scenarios().next().is_none() {
         // The scenarios may be in files outside of the configured directories. Show the warnings about those.
         report.diagnostics.retain(|diagnostic| diagnostic.code == MISPLACED_FILE.id);
         print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
-        shell.status(Tone::Warn, "Empty", "the workspace has no scenarios; add a `*.dsl` file in `features/`");
+        shell.warn("the workspace has no scenarios; add a `*.dsl` file in `features/`");
     }
     Ok((workspace, selected))
 }
@@ -206,7 +206,7 @@ pub(crate) fn print_diagnostics(report: &Report, format: DiagnosticFormat, prefi
         }
     }
     for (path, count) in &report.hidden {
-        shell.message(&format!("{path}: {count} more problems are not shown"));
+        shell.note(&format!("{path}: {count} more problems are not shown"));
     }
 }
 

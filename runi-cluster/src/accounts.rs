@@ -3,8 +3,8 @@
 use crate::access::Caller;
 use crate::audit::{only, record};
 use crate::barn::{BarnError, Transaction};
-use crate::cluster::{Cluster, encode, status};
-use crate::records::{ACCOUNTS, ALL, HERDS, POLICY, from_json, herd_key, json};
+use crate::cluster::{Cluster, encode};
+use crate::records::{ACCOUNTS, HERDS, POLICY, from_json, herd_key, json};
 use crate::roles::{StoredHerd, decide};
 use crate::tidy::DAY;
 use crate::tokens::StoredToken;
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     fn stored_accounts(&self) -> Result<Vec<(String, Account)>, BarnError> {
-        let (entries, _) = self.barn.list(ACCOUNTS, "", ALL)?;
+        let entries = self.barn.all(ACCOUNTS)?;
         entries.iter().map(|entry| Ok((entry.key.strip_prefix(ACCOUNTS).unwrap_or_default().to_owned(), from_json(entry)?))).collect()
     }
 
@@ -167,7 +167,7 @@ impl Cluster {
 
     /// Whether a caller may see the runs of any herd, as it has to for a plan.
     pub(crate) fn has_any_role(&self, caller: &Caller) -> Result<bool, BarnError> {
-        let (entries, _) = self.barn.list(HERDS, "", ALL)?;
+        let entries = self.barn.all(HERDS)?;
         let herds = entries.iter().map(from_json::<StoredHerd>).collect::<Result<Vec<_>, _>>()?;
         let needs_none = caller.has_all_roles && caller.scope.as_ref().is_none_or(|scope| Permission::ReadRuns.follows_from(&scope.can));
         Ok(needs_none || herds.iter().any(|stored| decide(caller, Permission::ReadRuns, &stored.herd.name, Some(&stored.herd)).is_ok()))
@@ -175,7 +175,7 @@ impl Cluster {
 
     /// Refuses a caller that may not do something with a herd.
     pub(crate) async fn require(&self, caller: &Caller, permission: Permission, herd: &str) -> Result<(), Status> {
-        match self.decide(caller, permission, herd).map_err(status)? {
+        match self.decide(caller, permission, herd)? {
             Ok(_) => Ok(()),
             Err(reason) => {
                 Err(self.refuse_for(only(herd), &caller.name, &format!("{} in the herd `{herd}`", permission.phrase()), reason).await)

@@ -6,8 +6,8 @@
 use crate::access::Caller;
 use crate::audit::{Herds, record_for};
 use crate::barn::{BarnError, Transaction};
-use crate::cluster::{Cluster, encode, status};
-use crate::records::{ALL, PROPOSALS, deployment_key, from_json, herd_key, json};
+use crate::cluster::{Cluster, encode};
+use crate::records::{PROPOSALS, deployment_key, from_json, herd_key, json};
 use crate::roles::StoredHerd;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
@@ -112,7 +112,7 @@ impl Cluster {
     ) -> Result<Consent, Status> {
         let (mut herds, mut required) = (Vec::new(), BTreeMap::new());
         for name in change.effects.iter().map(|(herd, _)| herd).collect::<BTreeSet<_>>() {
-            let stored = json::<StoredHerd>(&self.barn, &herd_key(name)).map_err(status)?;
+            let stored = json::<StoredHerd>(&self.barn, &herd_key(name))?;
             // The herd could begin to demand approvals just now.
             transaction = transaction.require(herd_key(name), stored.as_ref().map_or(0, |(_, revision)| *revision));
             if let Some((stored, _)) = stored.filter(|(stored, _)| stored.herd.approvals > 0) {
@@ -123,26 +123,26 @@ impl Cluster {
         if required.is_empty() {
             return Ok(Consent::Given(transaction, Vec::new()));
         }
-        let id: String = blake3::hash(&encode(&(&change, &herds)).map_err(status)?).to_hex().chars().take(ID).collect();
+        let id: String = blake3::hash(&encode(&(&change, &herds))?).to_hex().chars().take(ID).collect();
         let authors: BTreeSet<String> = authors.into_iter().map(|name| name.to_lowercase()).collect();
-        let (proposal, revision) = match json::<Proposal>(&self.barn, &key(&id)).map_err(status)? {
+        let (proposal, revision) = match json::<Proposal>(&self.barn, &key(&id))? {
             Some((known, revision)) if authors.is_subset(&known.authors) => (known, revision),
             // Somebody else has asked first, and did not know all authors.
             Some((mut known, revision)) => {
                 known.authors.extend(authors);
-                let update = Transaction::default().require(key(&id), revision).put(key(&id), encode(&known).map_err(status)?);
-                let outcome = self.barn.commit(update).await.map_err(status)?;
+                let update = Transaction::default().require(key(&id), revision).put(key(&id), encode(&known)?);
+                let outcome = self.barn.commit(update).await?;
                 (known, if outcome.committed { outcome.revision } else { revision })
             }
             None => {
                 let authors = authors.into_iter().chain([by.to_lowercase()]).collect();
                 let (by, created, approvers) = (by.to_owned(), SystemTime::now(), BTreeSet::new());
                 let proposal = Proposal { id: id.clone(), change, by, created, authors, approvers, required };
-                self.propose(&proposal).await.map_err(status)?;
+                self.propose(&proposal).await?;
                 (proposal, 0)
             }
         };
-        let demands = self.demands(&proposal).map_err(status)?;
+        let demands = self.demands(&proposal)?;
         let missing = demands.iter().filter(|demand| demand.approved_by.len() < demand.required as usize);
         let missing: Vec<String> =
             missing.map(|demand| format!("the herd `{}` has {} of {}", demand.herd, demand.approved_by.len(), demand.required)).collect();
@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     fn stored_proposals(&self) -> Result<Vec<Proposal>, BarnError> {
-        self.barn.list(PROPOSALS, "", ALL)?.0.iter().map(from_json).collect()
+        self.barn.all(PROPOSALS)?.iter().map(from_json).collect()
     }
 
     /// An approval counts as long as its account may give it.
@@ -214,12 +214,12 @@ impl Cluster {
     pub(crate) async fn approve(&self, id: &str, undo: bool, caller: &Caller) -> Result<api::Proposal, Status> {
         let missing = || Status::not_found(format!("no change `{id}` waits for approvals; `runi approve` lists those that do"));
         loop {
-            let (mut proposal, revision) = json::<Proposal>(&self.barn, &key(id)).map_err(status)?.ok_or_else(missing)?;
-            let shown = self.shown_proposal(&proposal, caller).map_err(status)?.ok_or_else(missing)?;
+            let (mut proposal, revision) = json::<Proposal>(&self.barn, &key(id))?.ok_or_else(missing)?;
+            let shown = self.shown_proposal(&proposal, caller)?.ok_or_else(missing)?;
             // A herd reads only the approvals that count for it.
             let (mut readers, mut reason) = (Herds::new(), format!("`{}` has no role in a herd that demands approvals", caller.name));
             for demand in &shown.demands {
-                match self.decide(caller, Permission::ApprovePlans, &demand.herd).map_err(status)? {
+                match self.decide(caller, Permission::ApprovePlans, &demand.herd)? {
                     Ok(_) => drop(readers.insert(demand.herd.clone(), None)),
                     Err(why) => reason = why,
                 }
@@ -240,10 +240,10 @@ impl Cluster {
             if proposal.approvers.len() == before {
                 return Ok(shown);
             }
-            let transaction = Transaction::default().require(key(id), revision).put(key(id), encode(&proposal).map_err(status)?);
+            let transaction = Transaction::default().require(key(id), revision).put(key(id), encode(&proposal)?);
             let action = proposal.action(if undo { VERBS[2] } else { VERBS[1] });
-            if self.barn.commit(record_for(readers, transaction, &caller.name, action).map_err(status)?).await.map_err(status)?.committed {
-                return self.shown_proposal(&proposal, caller).map_err(status)?.ok_or_else(missing);
+            if self.barn.commit(record_for(readers, transaction, &caller.name, action)?).await?.committed {
+                return self.shown_proposal(&proposal, caller)?.ok_or_else(missing);
             }
         }
     }

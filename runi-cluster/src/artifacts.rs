@@ -5,8 +5,8 @@
 
 use crate::audit::record;
 use crate::barn::{BarnError, Transaction};
-use crate::cluster::{Cluster, encode, status};
-use crate::records::{ALL, ARTIFACTS, BLOBS, from_json, json};
+use crate::cluster::{Cluster, encode};
+use crate::records::{ARTIFACTS, BLOBS, from_json, json};
 use crate::tidy::DAY;
 use crate::vault;
 use bytes::Bytes;
@@ -83,7 +83,7 @@ impl Cluster {
     /// Stores the archive of an artifact if its signatures fulfil the policy. `builder` is the public key of the slice that has built it for a
     /// branch.
     pub(crate) async fn store_artifact(&self, archive: Bytes, by: &str, builder: Option<String>) -> Result<api::Artifact, Status> {
-        let mut settings = manifest::read(manifest::FILE, &self.policy_text().map_err(status)?).manifest;
+        let mut settings = manifest::read(manifest::FILE, &self.policy_text()?).manifest;
         settings.keys.extend(builder.map(|public| ("a build of the cluster".to_owned(), TrustedKey::new(KeyOwner::Key { public }))));
         let (artifact, directory, verification) = blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
         let described = api::Artifact {
@@ -93,7 +93,7 @@ impl Cluster {
         };
         let key = format!("{ARTIFACTS}{}", described.digest);
         // Whoever makes a second plan uploads the same artifact again. Its plans were checked the first time.
-        if self.stored_artifact(&described.digest).map_err(status)?.is_some() {
+        if self.stored_artifact(&described.digest)?.is_some() {
             return Ok(described);
         }
         let changed = if artifact.has_uncommitted_files() { " with uncommitted files" } else { "" };
@@ -108,26 +108,25 @@ impl Cluster {
             artifact.pack().map_err(refuse)
         };
         let archive = blocking(accept).await?;
-        if self.recent_parts(by).map_err(status)? + archive.len() / PART > MAX_PARTS {
+        if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
             return Err(Status::resource_exhausted("this account has uploaded 1 GB since yesterday, which is the limit"));
         }
         let blob = blake3::hash(&archive).to_hex().to_string();
         let mut parts = 0;
         for part in archive.chunks(PART) {
-            self.barn.commit(Transaction::default().put(format!("{BLOBS}{blob}/{parts:06}"), part)).await.map_err(status)?;
+            self.barn.commit(Transaction::default().put(format!("{BLOBS}{blob}/{parts:06}"), part)).await?;
             parts += 1;
         }
-        let stored =
-            encode(&StoredArtifact { blob, parts, uploaded: SystemTime::now(), by: by.to_owned(), commit, checks }).map_err(status)?;
+        let stored = encode(&StoredArtifact { blob, parts, uploaded: SystemTime::now(), by: by.to_owned(), commit, checks })?;
         let action = format!("uploaded {} of `{}`", described.digest, described.workspace);
-        let transaction = record(Transaction::default().put(key, stored), by, action).map_err(status)?;
-        self.barn.commit(transaction).await.map_err(status)?;
+        let transaction = record(Transaction::default().put(key, stored), by, action)?;
+        self.barn.commit(transaction).await?;
         Ok(described)
     }
 
     /// How many parts an account has uploaded in the last day. Others are removed if nobody applies them.
     fn recent_parts(&self, by: &str) -> Result<usize, BarnError> {
-        let (entries, _) = self.barn.list(ARTIFACTS, "", ALL)?;
+        let entries = self.barn.all(ARTIFACTS)?;
         let stored = entries.iter().map(from_json::<StoredArtifact>).collect::<Result<Vec<_>, _>>()?;
         let is_recent = |stored: &&StoredArtifact| stored.by == by && stored.uploaded + DAY > SystemTime::now();
         Ok(stored.iter().filter(is_recent).map(|stored| stored.parts).sum())
@@ -150,7 +149,7 @@ impl Cluster {
 
     /// Opens an artifact that the cluster has accepted.
     pub(crate) async fn open_artifact(&self, digest: &str) -> Result<(Artifact, TempDir), Status> {
-        let archive = self.archive(digest).map_err(status)?;
+        let archive = self.archive(digest)?;
         let archive = archive.ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
         let owner = KeyOwner::Key { public: self.own_key()?.public().to_base64() };
         let policy = Policy { require: BTreeSet::new(), allow_uncommitted: true, ..Policy::default() };

@@ -2,12 +2,11 @@
 //! A record names the herds that it is about, and each herd can read its own.
 
 use crate::barn::{AUDIT, BarnError, Transaction, audit_hash};
-use crate::cluster::{Cluster, encode, status};
+use crate::cluster::{Cluster, encode};
 use runi_api::v1::{AuditRecord, AuditReport};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant, SystemTime};
 use tonic::Status;
 
@@ -75,7 +74,7 @@ pub(crate) fn record_for(herds: Herds, transaction: Transaction, who: &str, acti
 impl Cluster {
     /// Counts a record that anybody can cause, and returns how many more there can be with this name in this minute. `None` if it is one too many.
     pub(crate) fn count_record(&self, name: &str) -> Option<u32> {
-        let mut counts = self.cheap_records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = runi_model::lock(&self.cheap_records);
         if counts.0.elapsed() > Duration::from_secs(60) {
             *counts = (Instant::now(), BTreeMap::new());
         }
@@ -98,7 +97,7 @@ impl Cluster {
                 Err(error) => Err(error),
             };
             if let Err(error) = written {
-                return status(error);
+                return error.into();
             }
         }
         Status::permission_denied(reason)

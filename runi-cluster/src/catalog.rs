@@ -3,7 +3,7 @@
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::encode;
 use crate::deployment::{Deployed, Deployment};
-use crate::records::{ALL, DELIVERED, RESULTS, from_json, json, message, scenario_path};
+use crate::records::{DELIVERED, RESULTS, from_json, json, message, scenario_path};
 use crate::tracks;
 use runi_api::v1::{self as api, RunSummary};
 use runi_catalog::{Catalog, Dataset, Outcome, place};
@@ -69,7 +69,7 @@ pub(crate) fn forget(barn: &Barn, mut transaction: Transaction, known: &Deployme
         if wanted.scenarios.get(name).is_none_or(|after| after.herd != before.herd || places(after) != places(before)) {
             let path = scenario_path(&known.workspace, &known.environment, &before.herd, name);
             for shared in [DELIVERED, RESULTS].map(|kind| format!("{kind}{path}")) {
-                let (own, _) = barn.list(&tracks::moved_prefix(&shared), "", ALL)?;
+                let own = barn.all(&tracks::moved_prefix(&shared))?;
                 transaction = own.into_iter().fold(transaction.remove(shared), |transaction, own| transaction.remove(own.key));
             }
         }
@@ -100,7 +100,7 @@ pub(crate) fn described(barn: &Barn, catalog: &Catalog, dataset: &Dataset) -> Re
 
 /// What is known about the runs that have written each dataset, by its id.
 pub(crate) fn outcomes<'c>(barn: &Barn, catalogs: &'c [Arc<Catalog>]) -> Result<BTreeMap<&'c str, Outcome>, BarnError> {
-    let (delivered, results) = (barn.list(DELIVERED, "", ALL)?.0, barn.list(RESULTS, "", ALL)?.0);
+    let (delivered, results) = (barn.all(DELIVERED)?, barn.all(RESULTS)?);
     let mut outcomes = BTreeMap::new();
     for catalog in catalogs {
         for dataset in catalog.datasets.iter().filter(|dataset| dataset.writer.is_some()) {

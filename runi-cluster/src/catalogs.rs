@@ -5,10 +5,10 @@
 
 use crate::artifacts::blocking;
 use crate::barn::{BarnError, Entry};
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::deployment::Declared;
 use crate::overrides::{self, Variables};
-use crate::records::{ALL, DEPLOYMENTS, OVERRIDES, UNCREDITED, from_json};
+use crate::records::{DEPLOYMENTS, OVERRIDES, UNCREDITED, from_json};
 use runi_api::v1::Run;
 use runi_catalog::Catalog;
 use runi_model::ir::Pipeline;
@@ -16,7 +16,7 @@ use runi_model::name::slug;
 use runi_sbom::{ArtifactError, Compiled};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 use tonic::Status;
@@ -76,7 +76,7 @@ pub(crate) struct Catalogs(Mutex<Known>);
 
 impl Catalogs {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.0)
     }
 
     fn slot(&self, key: Key) -> Slot {
@@ -137,10 +137,10 @@ impl Cluster {
     /// Waits for the catalogs that are not ready yet.
     pub(crate) async fn catalogs(&self) -> Result<Current, Status> {
         let mut catalogs = Current::default();
-        for entry in self.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
+        for entry in self.barn.all(DEPLOYMENTS)? {
             let read = async {
-                let Source { artifact, workspace, environment } = self.catalogs.source(&entry).map_err(status)?;
-                let variables = overrides::variables(&self.barn, &workspace, &environment).map_err(status)?;
+                let Source { artifact, workspace, environment } = self.catalogs.source(&entry)?;
+                let variables = overrides::variables(&self.barn, &workspace, &environment)?;
                 self.catalog(Key { artifact, environment, variables }).await
             };
             match read.await {

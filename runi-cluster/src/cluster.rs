@@ -19,7 +19,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -64,7 +64,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, BarnError> {
 impl Cluster {
     /// The connection to the leader at this address.
     pub(crate) fn leader_channel(&self, address: &str, caller: &Caller) -> Result<Channel, Status> {
-        let mut known = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = runi_model::lock(&self.leader);
         let made_for = Some((address.to_owned(), self.identity.since()));
         if known.made_for != made_for || known.channels.len() > MAX_CHANNELS {
             *known = ToLeader { made_for, channels: BTreeMap::new() };
@@ -96,12 +96,14 @@ impl Cluster {
 }
 
 /// The answer to a call that the state has refused.
-pub(crate) fn status(error: BarnError) -> Status {
-    let message = error.code().map_or_else(|| error.to_string(), |code| format!("{code}: {error}"));
-    match error {
-        BarnError::ReadOnly => Status::resource_exhausted(message),
-        BarnError::Unavailable => Status::unavailable(message),
-        BarnError::Refused(_) | BarnError::Newer(_) => Status::failed_precondition(message),
-        BarnError::Storage(_) => Status::internal(message),
+impl From<BarnError> for Status {
+    fn from(error: BarnError) -> Self {
+        let message = error.code().map_or_else(|| error.to_string(), |code| format!("{code}: {error}"));
+        match error {
+            BarnError::ReadOnly => Self::resource_exhausted(message),
+            BarnError::Unavailable => Self::unavailable(message),
+            BarnError::Refused(_) | BarnError::Newer(_) => Self::failed_precondition(message),
+            BarnError::Storage(_) => Self::internal(message),
+        }
     }
 }

@@ -147,7 +147,7 @@ fn spent_prefix(day: &str, herd: &str) -> String {
 pub(crate) fn spent(barn: &Barn, prices: &PriceList, herd: &str, today: &str) -> Result<f64, BarnError> {
     let prefix = spent_prefix(today, herd);
     let mut spent = 0.0;
-    for entry in barn.list(&prefix, "", ALL)?.0 {
+    for entry in barn.all(&prefix)? {
         // The name of another herd may begin with this one and a slash.
         let day = entry.key.strip_prefix(&prefix).and_then(|rest| rest.rsplit_once('/')).filter(|(day, _)| !day.contains('/'));
         if let Some((day, _)) = day {

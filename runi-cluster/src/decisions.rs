@@ -5,7 +5,7 @@
 
 use crate::barn::{Barn, BarnError, Transaction};
 use crate::cluster::encode;
-use crate::records::{ALL, FLEETS, ROUNDS, from_json, json};
+use crate::records::{FLEETS, ROUNDS, from_json, json};
 use crate::scheduler::{Load, Node, Request, outcome};
 use runi_api::v1::{Decision, Verdict};
 use runi_model::document::DocumentVersion;
@@ -81,14 +81,14 @@ pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decis
 /// The keys that are not needed to repeat these rounds.
 pub(crate) fn unused(barn: &Barn, rounds: &BTreeSet<String>) -> Result<Vec<String>, BarnError> {
     let (mut unused, mut fleets) = (Vec::new(), BTreeSet::new());
-    for entry in barn.list(ROUNDS, "", ALL)?.0 {
+    for entry in barn.all(ROUNDS)? {
         if entry.key.strip_prefix(ROUNDS).is_some_and(|round| rounds.contains(round)) {
             fleets.insert(from_json::<StoredRound>(&entry)?.fleet);
         } else {
             unused.push(entry.key);
         }
     }
-    unused.extend(barn.list(FLEETS, "", ALL)?.0.into_iter().map(|entry| entry.key).filter(|key| !fleets.contains(key)));
+    unused.extend(barn.all(FLEETS)?.into_iter().map(|entry| entry.key).filter(|key| !fleets.contains(key)));
     Ok(unused)
 }
 

@@ -4,7 +4,7 @@
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::deployment::{Declared, Deployment};
-use crate::records::{self, ALL, DEPLOYMENTS, HERDS, from_json, has_ended, latest_key, unproven_prefix};
+use crate::records::{self, DEPLOYMENTS, HERDS, from_json, has_ended, latest_key, unproven_prefix};
 use crate::roles::StoredHerd;
 use crate::streams;
 use runi_api::v1::Run;
@@ -51,7 +51,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
     let Deployment { workspace, environment, .. } = deployment;
     let prefix = unproven_prefix(workspace, environment);
     let mut drifted = BTreeSet::new();
-    let unproven = barn.list(&prefix, "", ALL)?.0;
+    let unproven = barn.all(&prefix)?;
     let queue = if unproven.is_empty() { Vec::new() } else { records::queue(barn)? };
     let waiting = queue.iter().map(|(run, _)| run).filter(|run| run.workspace == *workspace && run.environment == *environment);
     // A schedule that keeps trying must not hide that nothing succeeds.
@@ -77,7 +77,7 @@ pub(crate) fn retired(workspace: &str, name: &str) -> StoredHerd {
 pub(crate) fn undeclared_herds(barn: &Barn, declared: &Declared) -> Result<BTreeMap<String, u64>, BarnError> {
     let wanted = &declared.deployment;
     let mut undeclared = BTreeMap::new();
-    for entry in barn.list(HERDS, "", ALL)?.0 {
+    for entry in barn.all(HERDS)? {
         let stored: StoredHerd = from_json(&entry)?;
         let name = &stored.herd.name;
         if stored.workspace == wanted.workspace && !declared.herds.contains_key(name) && stored != retired(&stored.workspace, name) {
@@ -85,7 +85,7 @@ pub(crate) fn undeclared_herds(barn: &Barn, declared: &Declared) -> Result<BTree
         }
     }
     if !undeclared.is_empty() {
-        for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+        for entry in barn.all(DEPLOYMENTS)? {
             let other: Deployment = from_json(&entry)?;
             if other.workspace == wanted.workspace && other.environment != wanted.environment {
                 undeclared.retain(|name, _| other.scenarios.values().all(|deployed| deployed.herd != *name));

@@ -3,10 +3,10 @@
 use crate::approvals::VERBS;
 use crate::artifacts::blocking;
 use crate::barn::BarnError;
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::deployment::{Deployment, Fetched, Release};
 use crate::jobs::{ERASURE_VERBS, REPLAY_VERBS};
-use crate::records::{ALL, DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
+use crate::records::{DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
 use crate::roles::StoredHerd;
 use crate::tidy::{KEPT_RELEASES, KEPT_RUNS};
 use prost_types::Timestamp;
@@ -59,8 +59,8 @@ fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
 
 impl Cluster {
     pub(crate) async fn evidence(&self, question: Question, by: &str) -> Result<Evidence, Status> {
-        let entries = self.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0;
-        let mut deployments = entries.iter().map(from_json::<Deployment>).collect::<Result<Vec<_>, _>>().map_err(status)?;
+        let entries = self.barn.all(DEPLOYMENTS)?;
+        let mut deployments = entries.iter().map(from_json::<Deployment>).collect::<Result<Vec<_>, _>>()?;
         deployments.retain(|deployment| question.herd.is_none() || deployment.scenarios.values().any(|one| question.covers(&one.herd)));
         let personal = if question.personal_data { Some(self.personal_data(&question, &deployments).await?) } else { None };
         let (cluster, collected_by) = (self.clone(), by.to_owned());
@@ -74,7 +74,7 @@ impl Cluster {
             exhibits.extend(audit(&report.records));
             Ok(Evidence { exhibits, collected: crate::runs::now(), collected_by, audit_hash: report.last_hash, damaged: report.damaged })
         };
-        blocking(move || collect().map_err(status)).await
+        blocking(move || collect().map_err(Status::from)).await
     }
 
     fn access(&self, question: &Question) -> Result<[Exhibit; 3], BarnError> {
@@ -94,7 +94,7 @@ impl Cluster {
         let mut roles = exhibit("roles", "Roles", &["herd", "role", "members", "permissions"], ONLY_NOW);
         roles.gaps.push("Administrators have all permissions without a role.".to_owned());
         let mut rules = exhibit("rules", "Approvals that herds demand", &["herd", "workspace", "approvals"], ONLY_NOW);
-        for entry in self.barn.list(HERDS, "", ALL)?.0 {
+        for entry in self.barn.all(HERDS)? {
             let StoredHerd { workspace, herd } = from_json(&entry)?;
             if question.covers(&herd.name) {
                 add(&mut rules, &[&herd.name, &workspace, &herd.approvals.to_string()]);
@@ -118,7 +118,7 @@ impl Cluster {
         }
         let mut artifacts = BTreeMap::new();
         for Deployment { workspace, environment, .. } in deployments {
-            let entries = self.barn.list(&release_prefix(workspace, environment), "", ALL)?.0;
+            let entries = self.barn.all(&release_prefix(workspace, environment))?;
             let kept = entries.iter().map(from_json::<Release>).collect::<Result<Vec<_>, _>>()?;
             if let Some(first) = kept.first().filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start) {
                 let since = time(first.time);
@@ -149,7 +149,7 @@ impl Cluster {
         let columns = ["workspace", "environment", "scenario", "check", "held", "failed", "last failed run"];
         let mut quality = exhibit("quality", "Quality verdicts of runs", &columns, "Only what contracts and scenarios declare is checked.");
         let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
-        let (entries, mut without_record) = (self.barn.list(RUNS, "", ALL)?.0, 0);
+        let (entries, mut without_record) = (self.barn.all(RUNS)?, 0);
         for (number, run) in entries.iter().map(message::<Run>).enumerate() {
             let run = run?;
             let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());

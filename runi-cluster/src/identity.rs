@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
@@ -143,7 +143,7 @@ impl Identity {
     }
 
     fn certified(&self) -> Arc<Certified> {
-        Arc::clone(&self.certified.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&runi_model::lock(&self.certified))
     }
 
     /// Since when it has its certificate.
@@ -158,7 +158,7 @@ impl Identity {
 
     /// Takes the certificate of another identity. Connections that are open stay open.
     pub(crate) fn replace(&self, new: &Self) {
-        *self.certified.lock().unwrap_or_else(PoisonError::into_inner) = new.certified();
+        *runi_model::lock(&self.certified) = new.certified();
     }
 
     /// The name of this machine in the cluster.

@@ -8,7 +8,7 @@ use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::deployment::{Deployed, Deployment};
 use crate::metadata;
-use crate::records::{ALL, job_request_key, message, scenario_path};
+use crate::records::{job_request_key, message, scenario_path};
 use crate::vault::Label;
 use prost::Message;
 use runi_api::v1::run::State;
@@ -94,7 +94,7 @@ impl Cluster {
         if !run.job().is_some() {
             return Ok(Vec::new());
         }
-        self.barn.list(&directories_prefix(run), "", ALL)?.0.iter().map(message).collect()
+        self.barn.all(&directories_prefix(run))?.iter().map(message).collect()
     }
 
     /// `None` if the run is not a job, or has ended.

@@ -266,6 +266,7 @@ impl Server {
         tokio::spawn(async move { server::serve(listener, served, limits, certify).await });
         tokio::spawn(cluster.barn.clone().watch_disks());
         tokio::spawn(cluster.barn.clone().expire_leases());
+        let mut is_new = false;
         if founds {
             cluster.barn.wait_for_leader(START).await?;
             let known = encode(&KnownMachine {
@@ -279,13 +280,14 @@ impl Server {
                 .put(format!("{}{}", records::MACHINES, machine.name), known)
                 .put(records::KEYS, fingerprint)
                 .put(records::ISSUER, format!("https://{address}"));
-            if cluster.barn.get(records::POLICY)?.is_none() {
+            // A cluster that is restored from a backup has one.
+            is_new = cluster.barn.get(records::POLICY)?.is_none();
+            if is_new {
                 first = first.put(records::POLICY, POLICY);
             }
             cluster.barn.commit(audit::record(first, &machine.name, "founded the cluster")?).await?;
         }
         cluster.barn.announce(&cluster.identity, &address, &machine.addresses).await?;
-        let is_new = founds;
         if !machine.has_started {
             // Only now is it a part of the cluster. After a kill before this, it begins again.
             machine.has_started = true;

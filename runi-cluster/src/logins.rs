@@ -4,9 +4,9 @@ use crate::accounts::Account;
 use crate::artifacts::blocking;
 use crate::audit::record;
 use crate::barn::{BarnError, Transaction};
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::oidc::{self, Confirmed, Endpoints};
-use crate::records::{ACCOUNTS, ALL, PROVIDERS, json, message};
+use crate::records::{ACCOUNTS, PROVIDERS, json, message};
 use jsonwebtoken::jwk::JwkSet;
 use prost::Message;
 use runi_api::audience;
@@ -32,7 +32,7 @@ fn key(issuer: &str) -> String {
 
 impl Cluster {
     pub(crate) fn providers(&self) -> Result<Vec<api::Provider>, BarnError> {
-        self.barn.list(PROVIDERS, "", ALL)?.0.iter().map(message).collect()
+        self.barn.all(PROVIDERS)?.iter().map(message).collect()
     }
 
     fn provider(&self, issuer: &str) -> Result<Option<api::Provider>, BarnError> {
@@ -46,10 +46,10 @@ impl Cluster {
         // Other rules may not accept who has logged in until now.
         let transaction =
             self.without_accounts(Transaction::default(), |_, account| account.provider == provider.issuer && !account.is_blocked);
-        let transaction = transaction.map_err(status)?.put(key(&provider.issuer), provider.encode_to_vec());
+        let transaction = transaction?.put(key(&provider.issuer), provider.encode_to_vec());
         let action = format!("trusts the identity provider `{}`", provider.issuer);
-        self.barn.commit(record(transaction, by, action).map_err(status)?).await.map_err(status)?;
-        self.remove_late_logins(&provider.issuer).await.map_err(status)
+        self.barn.commit(record(transaction, by, action)?).await?;
+        self.remove_late_logins(&provider.issuer).await.map_err(Status::from)
     }
 
     pub(crate) async fn remove_provider(&self, issuer: &str, by: &str) -> Result<Option<api::Provider>, BarnError> {
@@ -106,12 +106,12 @@ impl Cluster {
     pub(crate) async fn log_in(&self, request: api::LogInRequest) -> Result<api::NewAccount, Status> {
         let refused = |reason: String| Status::permission_denied(format!("the identity is not accepted: {reason}"));
         let issuer = oidc::issuer(&request.id_token).map_err(refused)?;
-        let stored = self.barn.get(&key(&issuer)).map_err(status)?;
+        let stored = self.barn.get(&key(&issuer))?;
         let stored = stored.ok_or_else(|| refused(format!("the cluster does not trust `{issuer}`")))?;
-        let provider = message(&stored).map_err(status)?;
+        let provider = message(&stored)?;
         let Confirmed { name, groups } = self.confirm(&request.id_token, &provider).await.map_err(refused)?;
         let account_key = format!("{ACCOUNTS}{name}");
-        let known = json::<Account>(&self.barn, &account_key).map_err(status)?;
+        let known = json::<Account>(&self.barn, &account_key)?;
         let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
         if known.as_ref().is_some_and(|known| known.provider != issuer) {
             return Err(Status::permission_denied(format!("the account `{name}` exists already, and does not belong to `{issuer}`")));
@@ -122,7 +122,7 @@ impl Cluster {
         let account = Account { groups, is_admin: false, provider: issuer.clone(), is_blocked: false };
         // An administrator may have changed something meanwhile.
         let unchanged = Transaction::default().require(key(&issuer), stored.revision).require(&account_key, revision);
-        let token = self.create_token(unchanged, &name, &account, VALID, request.signing_key, &name).await.map_err(status)?;
+        let token = self.create_token(unchanged, &name, &account, VALID, request.signing_key, &name).await?;
         let token = token.ok_or_else(|| Status::aborted(format!("`{name}` was changed at the same time; try again")))?;
         Ok(api::NewAccount { account: Some(account.described(&name)), token })
     }

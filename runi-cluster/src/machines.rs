@@ -8,7 +8,7 @@ use crate::barn::{BarnError, Entry, Transaction};
 use crate::cluster::{Cluster, encode};
 use crate::format::{self, FORMAT};
 use crate::identity::{Authority, Identity, Owner};
-use crate::records::{ALL, INVITATIONS, MACHINES, from_json, json, leased};
+use crate::records::{INVITATIONS, MACHINES, from_json, json, leased};
 use crate::vault::random;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -256,17 +256,16 @@ impl Cluster {
 
     pub(crate) async fn end_invitations(&self, by: &str) -> Result<(), BarnError> {
         self.barn.catch_up().await?;
-        let (invitations, _) = self.barn.list(INVITATIONS, "", ALL)?;
+        let invitations = self.barn.all(INVITATIONS)?;
         let removal = invitations.into_iter().fold(Transaction::default(), |removal, invitation| removal.remove(invitation.key));
         self.barn.commit(record(removal, by, "revoked all invitations for machines")?).await.map(drop)
     }
 
     /// Accepts a machine with a valid invitation.
     pub(crate) async fn accept(&self, request: &JoinRequest) -> Result<JoinResponse, Status> {
-        let status = crate::cluster::status;
-        self.barn.catch_up().await.map_err(status)?;
+        self.barn.catch_up().await?;
         let invitation_key = invitation_key(&request.secret);
-        let found = leased::<StoredInvitation>(&self.barn, &invitation_key).map_err(status)?;
+        let found = leased::<StoredInvitation>(&self.barn, &invitation_key)?;
         let (invitation, invited, _) = found.ok_or_else(|| {
             Status::permission_denied("the invitation has expired, or was revoked; `runi cluster token` creates another one")
         })?;
@@ -282,7 +281,7 @@ impl Cluster {
             return Err(Status::permission_denied(format!("the token is only for the machine `{name}`; use `--name {name}`")));
         }
         let key = format!("{MACHINES}{}", request.name);
-        let known = json::<KnownMachine>(&self.barn, &key).map_err(status)?.map(|(known, _)| known);
+        let known = json::<KnownMachine>(&self.barn, &key)?.map(|(known, _)| known);
         let taken = || {
             let message =
                 format!("the cluster already has a machine `{0}`; use `--name`, or first `runi cluster remove {0}`", request.name);
@@ -299,20 +298,20 @@ impl Cluster {
                     let message = format!("`{other}` has used this token; `runi cluster token` creates one for each member");
                     return Err(Status::permission_denied(message));
                 }
-                let member = if invitation.only_agent { None } else { Some(self.next_member().await.map_err(status)?) };
+                let member = if invitation.only_agent { None } else { Some(self.next_member().await?) };
                 let serial = Uuid::new_v4().to_string();
                 let machine = KnownMachine { member, serial, invitation: attempt, herds: invitation.herds.clone(), is_drained: false };
-                let mut transaction = Transaction::default().require(&key, 0).put(&key, encode(&machine).map_err(status)?);
+                let mut transaction = Transaction::default().require(&key, 0).put(&key, encode(&machine)?);
                 if invitation.only_for.is_some() {
                     // The cluster may give up on it at this moment.
                     transaction = transaction.require(&invitation_key, invited);
                 }
                 if member.is_some() {
                     let used = StoredInvitation { used_by: Some(request.name.clone()), ..invitation };
-                    transaction = transaction.require(&invitation_key, invited).put(&invitation_key, encode(&used).map_err(status)?);
+                    transaction = transaction.require(&invitation_key, invited).put(&invitation_key, encode(&used)?);
                 }
-                let transaction = record(transaction, &request.name, "joined the cluster").map_err(status)?;
-                if !self.barn.commit(transaction).await.map_err(status)?.committed {
+                let transaction = record(transaction, &request.name, "joined the cluster")?;
+                if !self.barn.commit(transaction).await?.committed {
                     return Err(taken());
                 }
                 machine
@@ -335,14 +334,14 @@ impl Cluster {
 
     /// The names of the machines that start no more runs.
     pub(crate) fn drained(&self) -> Result<BTreeSet<String>, BarnError> {
-        let (machines, _) = self.barn.list(MACHINES, "", ALL)?;
+        let machines = self.barn.all(MACHINES)?;
         let is_drained = |entry: &&Entry| from_json::<KnownMachine>(entry).is_ok_and(|machine| machine.is_drained);
         Ok(machines.iter().filter(is_drained).filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned())).collect())
     }
 
     /// The names of all machines.
     pub(crate) fn machine_names(&self) -> Result<Vec<String>, BarnError> {
-        Ok(self.barn.list(MACHINES, "", ALL)?.0.iter().filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned())).collect())
+        Ok(self.barn.all(MACHINES)?.iter().filter_map(|entry| Some(entry.key.strip_prefix(MACHINES)?.to_owned())).collect())
     }
 
     /// The names of the members whose disks are full.
@@ -356,14 +355,13 @@ impl Cluster {
 
     /// Lets a machine start runs, or not.
     pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
-        let status = crate::cluster::status;
         let key = format!("{MACHINES}{name}");
-        let found = json::<KnownMachine>(&self.barn, &key).map_err(status)?;
+        let found = json::<KnownMachine>(&self.barn, &key)?;
         let (machine, revision) = found.ok_or_else(|| Status::not_found(format!("the cluster has no machine `{name}`")))?;
-        let machine = encode(&KnownMachine { is_drained, ..machine }).map_err(status)?;
+        let machine = encode(&KnownMachine { is_drained, ..machine })?;
         let action = format!("{} `{name}`", if is_drained { "drained" } else { "ended the drain of" });
-        let change = record(Transaction::default().require(&key, revision).put(&key, machine), by, action).map_err(status)?;
-        match self.barn.commit(change).await.map_err(status)?.committed {
+        let change = record(Transaction::default().require(&key, revision).put(&key, machine), by, action)?;
+        match self.barn.commit(change).await?.committed {
             true => Ok(()),
             false => Err(Status::aborted(format!("`{name}` was changed at the same time; try again"))),
         }
@@ -386,14 +384,14 @@ impl Cluster {
 
     /// A new certificate for an agent.
     pub(crate) fn renew(&self, agent: &str) -> Result<Certificate, Status> {
-        let known = json::<KnownMachine>(&self.barn, &format!("{MACHINES}{agent}")).map_err(crate::cluster::status)?;
+        let known = json::<KnownMachine>(&self.barn, &format!("{MACHINES}{agent}"))?;
         let (known, _) = known.ok_or_else(|| Status::permission_denied("the machine was removed"))?;
         Ok(self.authority.issue(agent, &known.serial, false, &[])?.to_certificate())
     }
 
     /// The names of the members by id.
     pub(crate) fn member_names(&self) -> Result<BTreeMap<u64, String>, BarnError> {
-        let (machines, _) = self.barn.list(MACHINES, "", ALL)?;
+        let machines = self.barn.all(MACHINES)?;
         let named = machines.iter().filter_map(|entry| {
             let id = from_json::<KnownMachine>(entry).ok()?.member?;
             Some((id, entry.key.strip_prefix(MACHINES)?.to_owned()))

@@ -2,7 +2,6 @@
 //! scenario is removed, so a rollback brings it back.
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
-use crate::cluster::status;
 use crate::deployment::{Declared, Deployment};
 use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, from_json, message, new_ids, scenario_path};
 use crate::runs::{WHOSE_OUTPUT, now};
@@ -95,7 +94,7 @@ fn examples_key(run: &Run) -> String {
 /// Replaces the examples of the quarantined rows of a scenario with those of a run.
 pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<QuarantinedRow>) -> Result<(), BarnError> {
     let result = format!("{RESULTS}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
-    let results = barn.list(&tracks::moved_prefix(&result), "", ALL)?.0.into_iter().chain(barn.get(&result)?);
+    let results = barn.all(&tracks::moved_prefix(&result))?.into_iter().chain(barn.get(&result)?);
     if run.job().is_some() || is_idle(&runi_catalog::summarize(run), results.max_by_key(|entry| entry.revision))? {
         return Ok(());
     }
@@ -116,7 +115,7 @@ pub(crate) async fn remember_examples(barn: &Barn, run: &Run, rows: Vec<Quaranti
 
 /// Removes the examples of all scenarios in the herd and the environment of a run.
 pub(crate) fn forget_examples(barn: &Barn, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
-    let (stored, _) = barn.list(&format!("{EXAMPLES}{}", scenario_path(&run.workspace, &run.environment, &run.herd, "")), "", ALL)?;
+    let stored = barn.all(&format!("{EXAMPLES}{}", scenario_path(&run.workspace, &run.environment, &run.herd, "")))?;
     stored.iter().try_fold(transaction, |transaction, entry| Ok(transaction.revoke(&message::<Examples>(entry)?.run)))
 }
 
@@ -178,7 +177,7 @@ pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersio
 /// The keys of the runs of tracks that have had no run for long, except those of deployed scenarios.
 pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
     let mut deployed = BTreeSet::new();
-    for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+    for entry in barn.all(DEPLOYMENTS)? {
         let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
         deployed.extend(scenarios.iter().map(|(name, scenario)| scenario_path(&workspace, &environment, &scenario.herd, name)));
     }
@@ -190,7 +189,7 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
         before = history_prefix(track);
         if !deployed.contains(track) && run.time.and_then(|time| SystemTime::try_from(time).ok()).is_none_or(|time| time + KEPT_TIME < now)
         {
-            unused.extend(barn.list(&before, "", ALL)?.0.into_iter().map(|entry| entry.key));
+            unused.extend(barn.all(&before)?.into_iter().map(|entry| entry.key));
             unused.extend([RESULTS, DELIVERED].map(|kind| format!("{kind}{track}")));
         }
     }
@@ -224,7 +223,7 @@ pub(crate) fn annotate(
     text: Option<String>,
     by: &str,
 ) -> Result<(Transaction, Annotation), Status> {
-    let (mut annotations, revision) = annotations(barn, dataset).map_err(status)?;
+    let (mut annotations, revision) = annotations(barn, dataset)?;
     let at = annotations.partition_point(|known| known.name.as_str() < name);
     let old = annotations.get(at).is_some_and(|known| known.name == name).then(|| annotations.remove(at));
     let annotation = match text {

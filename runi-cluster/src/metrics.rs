@@ -7,7 +7,7 @@ use crate::barn::{Barn, BarnError};
 use crate::budgets::budgets;
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
-use crate::records::{self, ALL, DEPLOYMENTS, HERDS, from_json, json};
+use crate::records::{self, DEPLOYMENTS, HERDS, from_json, json};
 use crate::roles::{StoredHerd, decide};
 use crate::runs::{reserved, seconds_now};
 use crate::schedules;
@@ -109,7 +109,7 @@ fn of_machines(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError
 /// The herds that workspaces declare, by name.
 pub(crate) fn declared_herds(barn: &Barn) -> Result<BTreeMap<String, Herd>, BarnError> {
     let named = |entry| from_json::<StoredHerd>(entry).map(|stored| (stored.herd.name.clone(), stored.herd));
-    barn.list(HERDS, "", ALL)?.0.iter().map(named).collect()
+    barn.all(HERDS)?.iter().map(named).collect()
 }
 
 fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
@@ -127,7 +127,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             metrics.add(BUDGET, &[("herd", &name), ("limit", limit)], budget.spent / amount);
         }
     }
-    for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+    for entry in barn.all(DEPLOYMENTS)? {
         let deployment: Deployment = from_json(&entry)?;
         for (name, deployed) in deployment.services().filter(|(_, deployed)| active.contains_key(&deployed.herd)) {
             let service = Service::of(barn, &deployment, name)?;
@@ -166,7 +166,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
 /// Those that the cluster runs. Others have no series.
 fn scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError> {
     let mut all = Vec::new();
-    for entry in barn.list(DEPLOYMENTS, "", ALL)?.0 {
+    for entry in barn.all(DEPLOYMENTS)? {
         let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
         for (name, deployed) in scenarios {
             all.push(Scenario { herd: deployed.herd, workspace: workspace.clone(), environment: environment.clone(), name });
@@ -178,7 +178,7 @@ fn scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError> {
 /// The keys with the totals of scenarios that are gone.
 pub(crate) fn unused(barn: &Barn) -> Result<Vec<String>, BarnError> {
     // A scenario that is applied meanwhile must not lose its totals, so these come first.
-    let keys = barn.list(TOTALS, "", ALL)?.0.into_iter().map(|entry| entry.key);
+    let keys = barn.all(TOTALS)?.into_iter().map(|entry| entry.key);
     let used: BTreeSet<String> = scenarios(barn)?.iter().map(|scenario| format!("{TOTALS}{}", scenario_key(scenario))).collect();
     Ok(keys.filter(|key| !used.contains(key)).collect())
 }

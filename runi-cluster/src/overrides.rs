@@ -5,7 +5,7 @@
 
 use crate::artifacts::blocking;
 use crate::barn::{Barn, BarnError};
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::deployment::{Declared, Deployed, Deployment, set_limits};
 use crate::records::{message, overrides_key};
 use prost_types::Timestamp;
@@ -157,7 +157,7 @@ impl Cluster {
     /// Refuses a new version with which the runs of an override would fail, or would change although the plan does not say so. Returns the
     /// revision of the overrides.
     pub(crate) async fn check_overrides(&self, wanted: &Deployment, known: Option<&Deployment>) -> Result<u64, Status> {
-        let (overrides, revision) = active(&self.barn, &wanted.workspace, &wanted.environment).map_err(status)?;
+        let (overrides, revision) = active(&self.barn, &wanted.workspace, &wanted.environment)?;
         let Some(known) = known else { return Ok(revision) };
         let refuse = |reason: &str| {
             let next = "`runi config list` shows the overrides, and `runi config unset` ends one";

@@ -192,7 +192,7 @@ pub(crate) fn message<T: Message + Default>(entry: &Entry) -> Result<T, BarnErro
 
 /// The runs that have not ended, oldest first, and their revisions.
 pub(crate) fn queue(barn: &Barn) -> Result<Vec<(Run, u64)>, BarnError> {
-    let (entries, _) = barn.list(QUEUE, "", ALL)?;
+    let entries = barn.all(QUEUE)?;
     let ids = entries.iter().filter_map(|entry| entry.key.strip_prefix(QUEUE));
     ids.filter_map(|id| run(barn, id).transpose()).collect()
 }

@@ -2,7 +2,7 @@
 
 use crate::audit::record;
 use crate::barn::Transaction;
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::machines::KnownMachine;
 use crate::records::{MACHINES, json, queue};
 use runi_api::v1::run::State;
@@ -14,7 +14,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 
 impl Cluster {
     fn known_machine(&self, name: &str) -> Result<KnownMachine, Status> {
-        let found = json(&self.barn, &format!("{MACHINES}{name}")).map_err(status)?;
+        let found = json(&self.barn, &format!("{MACHINES}{name}"))?;
         found.map(|(machine, _)| machine).ok_or_else(|| Status::not_found(format!("the cluster has no machine `{name}`")))
     }
 
@@ -27,8 +27,8 @@ impl Cluster {
         }
         let start = Instant::now();
         // Nobody could take back a change to members that do not answer.
-        while !self.barn.works_without(id).await.map_err(status)? {
-            self.barn.catch_up().await.map_err(status)?;
+        while !self.barn.works_without(id).await? {
+            self.barn.catch_up().await?;
             if start.elapsed() > ANSWER {
                 let next = "first start or remove those that `runi cluster status` marks";
                 return Err(Status::failed_precondition(format!("without `{name}`, too few members could store changes; {next}")));
@@ -40,31 +40,31 @@ impl Cluster {
 
     /// Removes a machine, and a member from those that store the state.
     pub(crate) async fn remove_machine(&self, name: &str, by: &str) -> Result<(), Status> {
-        self.barn.catch_up().await.map_err(status)?;
+        self.barn.catch_up().await?;
         if let Some(id) = self.spare_member(name, &self.known_machine(name)?).await? {
             // Once it is removed, it could not store the rest.
             if id == self.barn.members().own {
                 self.barn.hand_over().await;
                 return Err(Status::unavailable("another member has to become the leader first; try again"));
             }
-            self.barn.remove(id).await.map_err(status)?;
+            self.barn.remove(id).await?;
         }
         let removal = Transaction::default().remove(format!("{MACHINES}{name}"));
-        self.barn.commit(record(removal, by, format!("removed the machine `{name}`")).map_err(status)?).await.map_err(status)?;
+        self.barn.commit(record(removal, by, format!("removed the machine `{name}`"))?).await?;
         self.agents.disconnect(name);
         Ok(())
     }
 
     /// Drains a machine, and removes it if its runs have ended. Returns how many have not.
     pub(crate) async fn release(&self, name: &str) -> Result<usize, Status> {
-        self.barn.catch_up().await.map_err(status)?;
+        self.barn.catch_up().await?;
         let machine = self.known_machine(name)?;
         if !machine.is_drained {
             // A machine that has to stay goes on with its work.
             self.spare_member(name, &machine).await?;
             self.drain(name, true, name).await?;
         }
-        let queue = queue(&self.barn).map_err(status)?;
+        let queue = queue(&self.barn)?;
         let is_here = |run| crate::runs::reserved(run).any(|(agent, _)| agent == name);
         let runs = queue.iter().filter(|(run, _)| run.state() == State::Running && is_here(run)).count();
         if runs == 0 {

@@ -2,7 +2,7 @@
 
 use crate::audit::{only, record_for};
 use crate::barn::{BarnError, Entry, Transaction};
-use crate::cluster::{Cluster, encode, status};
+use crate::cluster::{Cluster, encode};
 use crate::records::{self, json, secret_key};
 use crate::vault::{Label, random};
 use base64::Engine as _;
@@ -48,14 +48,14 @@ impl Cluster {
     /// Stores a secret as a new version. `owner` knows the value, and `by` has asked for this.
     pub(crate) async fn set_secret(&self, herd: &str, name: &str, value: &[u8], owner: &str, by: &str) -> Result<Secret, Status> {
         let key = secret_key(herd, name);
-        let known = json::<StoredSecret>(&self.barn, &key).map_err(status)?;
+        let known = json::<StoredSecret>(&self.barn, &key)?;
         let (version, revision) = known.map_or((0, 0), |(stored, revision)| (stored.version, revision));
         let version = version + 1;
         let sealed = self.vault.seal(Label { herd, name, version }, value)?;
         let stored = StoredSecret { version, changed: SystemTime::now(), changed_by: owner.to_owned(), sealed: STANDARD.encode(sealed) };
-        let transaction = Transaction::default().require(&key, revision).put(&key, encode(&stored).map_err(status)?);
-        let transaction = record_for(only(herd), transaction, by, format!("stored the secret `{herd}/{name}`")).map_err(status)?;
-        if !self.barn.commit(transaction).await.map_err(status)?.committed {
+        let transaction = Transaction::default().require(&key, revision).put(&key, encode(&stored)?);
+        let transaction = record_for(only(herd), transaction, by, format!("stored the secret `{herd}/{name}`"))?;
+        if !self.barn.commit(transaction).await?.committed {
             return Err(Status::aborted(format!("`{herd}/{name}` was changed at the same time; try again")));
         }
         Ok(described(herd, name, stored))
@@ -64,7 +64,7 @@ impl Cluster {
     /// All secrets of a herd, or of all herds, without their values.
     pub(crate) fn secrets(&self, herd: &str) -> Result<Vec<Secret>, BarnError> {
         let prefix = if herd.is_empty() { records::SECRETS.to_owned() } else { secret_key(herd, "") };
-        let (entries, _) = self.barn.list(&prefix, "", records::ALL)?;
+        let entries = self.barn.all(&prefix)?;
         let secret = |entry: &Entry| {
             let path = entry.key.strip_prefix(records::SECRETS)?;
             let (herd, name) = path.split_once('/')?;

@@ -163,7 +163,7 @@ pub(crate) async fn answer(
         && access::FOR_LEADER.iter().any(|start| path.starts_with(start))
         && let Err(error) = services.cluster.barn.catch_up().await
     {
-        return Ok(refuse(&crate::cluster::status(error)));
+        return Ok(refuse(&error.into()));
     }
     let checked = access::check(&services.cluster, &path, request.headers(), &owner);
     let counted = match &checked {

@@ -235,7 +235,7 @@ impl Cluster {
     }
 }
 
-/// The streams of a deployment, as `runi schedules` lists them. The caller has to hide those of other herds.
+/// The streams of a deployment, as `runi ps --schedules` lists them. The caller has to hide those of other herds.
 pub(crate) fn describe(barn: &Barn, deployment: &Deployment) -> Result<Vec<api::Schedule>, BarnError> {
     let describe = |(name, deployed): (&String, &Deployed)| {
         let service = Service::of(barn, deployment, name)?;

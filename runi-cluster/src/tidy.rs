@@ -54,7 +54,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     let runs = barn.list_back(RUNS, "", ALL)?;
     let mut history = History::default();
     let mut rounds: BTreeSet<String> = BTreeSet::new();
-    for deployment in barn.list(DEPLOYMENTS, "", ALL)?.0.iter().map(from_json::<Deployment>) {
+    for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
         let Deployment { workspace, environment, scenarios, .. } = deployment?;
         let paths = scenarios.iter().map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
         history.left.extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
@@ -63,7 +63,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     for run in runs.iter().map(message) {
         let run: Run = run?;
         if !history.keeps(&run) {
-            unused.extend(barn.list(&log_prefix(&run.id), "", ALL)?.0.into_iter().map(|entry| entry.key));
+            unused.extend(barn.all(&log_prefix(&run.id))?.into_iter().map(|entry| entry.key));
             unused.push(run_key(&run.id));
         } else {
             rounds.extend(run.events.into_iter().map(|event| event.round));
@@ -87,16 +87,16 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
             used.insert(from_json::<Applied>(&entry)?.artifact);
         }
     }
-    for deployment in barn.list(DEPLOYMENTS, "", ALL)?.0.iter().map(from_json::<Deployment>) {
+    for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
         used.insert(deployment?.artifact);
     }
     used.extend(crate::gitops::all(barn)?.into_iter().filter_map(|repository| Some(repository.progress?.accepted)));
     used.extend(queue(barn)?.into_iter().map(|(run, _)| run.artifact));
-    for entry in barn.list(ARTIFACTS, "", ALL)?.0 {
+    for entry in barn.all(ARTIFACTS)? {
         let stored: StoredArtifact = from_json(&entry)?;
         let digest = entry.key.strip_prefix(ARTIFACTS).unwrap_or_default();
         if !used.contains(digest) && stored.uploaded + DAY < now {
-            unused.extend(barn.list(&format!("{BLOBS}{}/", stored.blob), "", ALL)?.0.into_iter().map(|entry| entry.key));
+            unused.extend(barn.all(&format!("{BLOBS}{}/", stored.blob))?.into_iter().map(|entry| entry.key));
             unused.push(entry.key);
         }
     }

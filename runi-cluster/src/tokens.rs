@@ -6,8 +6,8 @@
 use crate::access::Caller;
 use crate::audit::record;
 use crate::barn::{BarnError, Transaction};
-use crate::cluster::{Cluster, encode, status};
-use crate::records::{ALL, TOKENS, from_json, leased};
+use crate::cluster::{Cluster, encode};
+use crate::records::{TOKENS, from_json, leased};
 use runi_api::audience;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
@@ -117,7 +117,7 @@ impl Cluster {
         mut removal: Transaction,
         is_removed: impl Fn(&StoredToken) -> bool,
     ) -> Result<Transaction, BarnError> {
-        for entry in self.barn.list(TOKENS, "", ALL)?.0 {
+        for entry in self.barn.all(TOKENS)? {
             let token = from_json(&entry)?;
             if is_removed(&token) {
                 removal = removal.revoke(&token.id);
@@ -138,13 +138,13 @@ impl Cluster {
 
     /// All valid tokens.
     pub(crate) fn tokens(&self) -> Result<Vec<(StoredToken, SystemTime)>, BarnError> {
-        self.barn.list(TOKENS, "", ALL)?.0.iter().filter_map(|entry| self.token(&entry.key).transpose()).collect()
+        self.barn.all(TOKENS)?.iter().filter_map(|entry| self.token(&entry.key).transpose()).collect()
     }
 
     /// Whom the token with this key stands for, with the rights of this moment.
     pub(crate) fn owner(&self, key: &str) -> Result<Caller, Status> {
-        let (StoredToken { account, scope, .. }, _) = self.token(key).map_err(status)?.ok_or_else(invalid)?;
-        let caller = self.caller(&account).map_err(status)?.ok_or_else(invalid)?;
+        let (StoredToken { account, scope, .. }, _) = self.token(key)?.ok_or_else(invalid)?;
+        let caller = self.caller(&account)?.ok_or_else(invalid)?;
         Ok(Caller { is_admin: caller.is_admin && scope.is_none(), token: key.to_owned(), scope, ..caller })
     }
 
@@ -164,28 +164,28 @@ impl Cluster {
         valid: Duration,
         signing_key: String,
     ) -> Result<api::NewToken, Status> {
-        let (_, latest) = self.token(&caller.token).map_err(status)?.ok_or_else(invalid)?;
+        let (_, latest) = self.token(&caller.token)?.ok_or_else(invalid)?;
         let until = latest.min(SystemTime::now() + valid);
         let plain = StoredToken::new(&caller.name, signing_key);
         let stored = StoredToken { scope: Some(scope), parent: Some(caller.token.clone()), ..plain };
-        let (transaction, token) = self.with_token(Transaction::default(), &stored, until).map_err(status)?;
+        let (transaction, token) = self.with_token(Transaction::default(), &stored, until)?;
         let description = stored.described(until);
         let herds = if description.herds.is_empty() { "all herds".to_owned() } else { description.herds.join(", ") };
         let action = format!("created the token {}, which can {} in {herds}", stored.id, description.can.join(", "));
-        self.barn.commit(record(transaction, &caller.name, action).map_err(status)?).await.map_err(status)?;
+        self.barn.commit(record(transaction, &caller.name, action)?).await?;
         Ok(api::NewToken { description: Some(description), token })
     }
 
     pub(crate) async fn revoke(&self, caller: &Caller, id: &str) -> Result<api::Token, Status> {
-        let found = self.tokens_of(caller).map_err(status)?.into_iter().find(|token| token.id == id);
+        let found = self.tokens_of(caller)?.into_iter().find(|token| token.id == id);
         let found = found.ok_or_else(|| Status::not_found(format!("you have no valid token `{id}`; `runi auth tokens` lists them")))?;
         // Perhaps nobody else could create accounts.
-        if caller.is_admin && self.token(&caller.token).map_err(status)?.is_some_and(|(own, _)| own.id == id) {
+        if caller.is_admin && self.token(&caller.token)?.is_some_and(|(own, _)| own.id == id) {
             return Err(Status::failed_precondition("you use this token; get another one with `runi auth add`, and revoke it with that"));
         }
         let removal = Transaction::default().revoke(id);
         let action = format!("revoked the token {id} of the account `{}`", found.account);
-        self.barn.commit(record(removal, &caller.name, action).map_err(status)?).await.map_err(status)?;
+        self.barn.commit(record(removal, &caller.name, action)?).await?;
         Ok(found)
     }
 }

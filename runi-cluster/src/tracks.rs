@@ -8,7 +8,7 @@
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::Cluster;
 use crate::overrides::variables_of;
-use crate::records::{ALL, RESULTS, UNCREDITED, message, scenario_path};
+use crate::records::{RESULTS, UNCREDITED, message, scenario_path};
 use crate::runs::seconds_now;
 use crate::tidy::DAY;
 use crate::{catalog, drift, metadata};
@@ -71,7 +71,7 @@ fn is_idle_after_move(barn: &Barn, path: &str, run: &RunSummary) -> Result<bool,
     }
     let result = format!("{RESULTS}{path}");
     let shared = barn.get(&result)?.map_or(0, |entry| entry.revision);
-    Ok(barn.list(&moved_prefix(&result), "", ALL)?.0.iter().any(|own| own.revision > shared))
+    Ok(barn.all(&moved_prefix(&result))?.iter().any(|own| own.revision > shared))
 }
 
 /// Adds a run to its tracks. Without a catalog, this is the shared one.
@@ -123,7 +123,7 @@ impl Cluster {
 
     /// Adds the runs that have waited for a catalog, in the order of their ends. Only the leader can.
     pub(crate) async fn credit_waiting(&self) -> Result<(), BarnError> {
-        let (mut entries, _) = self.barn.list(UNCREDITED, "", ALL)?;
+        let mut entries = self.barn.all(UNCREDITED)?;
         entries.sort_by_key(|entry| entry.revision);
         let mut held = BTreeSet::new();
         for entry in entries {

@@ -3,7 +3,7 @@
 //! The table remembers that batch by the names of the workspace, the environment, the scenario and the sink, and by the data that the
 //! scenario has read. If one of them changes, the next run adds rows that the table may already have.
 
-use super::change::{Change, Item, ItemKind};
+use super::change::{Change, Item};
 use super::impact::data_path::DataPath;
 use super::text::{base_name, listed};
 use runi_model::compatibility::rules::P005;
@@ -24,7 +24,7 @@ type Appending<'p> = (&'p Pipeline, &'p SinkNode);
 
 /// The changes for the sinks of a new plan.
 pub(super) fn forgotten([old, new]: [Version<'_>; 2], plan: &Pipeline) -> Vec<Change> {
-    let item = Item { kind: ItemKind::Scenario, name: plan.scenario.clone() };
+    let item = Item::scenario(&plan.scenario);
     let sinks = plan.sinks.iter().filter(|sink| sink.mode == WriteMode::Append);
     let change = |sink: &SinkNode| {
         let earlier = earlier_sink([old.plans, new.plans], (plan, sink))?;

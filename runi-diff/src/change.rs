@@ -1,5 +1,6 @@
 //! Differences between two versions, before they are judged.
 
+use runi_lang::ast::FeatureFile;
 use runi_model::compatibility::{Rule, Verdict};
 use runi_model::diagnostic::TextRange;
 use runi_model::probe::Question;
@@ -23,6 +24,22 @@ pub struct Item {
     pub kind: ItemKind,
     /// For a reusable step with its version, such as `Tax@2`.
     pub name: String,
+}
+
+impl Item {
+    pub(crate) fn contract(name: &str) -> Self {
+        Self { kind: ItemKind::Contract, name: name.to_owned() }
+    }
+
+    pub(crate) fn scenario(name: &str) -> Self {
+        Self { kind: ItemKind::Scenario, name: name.to_owned() }
+    }
+
+    /// The scenarios and reusable steps of a file.
+    pub(crate) fn all_in(feature: &FeatureFile) -> impl Iterator<Item = Self> {
+        let scenarios = feature.scenarios.iter().map(|scenario| Self::scenario(&scenario.name.value));
+        scenarios.chain(feature.steps.iter().map(|step| Self { kind: ItemKind::Step, name: step.display_name() }))
+    }
 }
 
 /// A text range in one of the two versions.

@@ -3,7 +3,7 @@
 //!
 //! The texts of such a scenario do not show the change, so the compiled pipelines of both versions are compared.
 
-use super::change::{Change, Item, ItemKind};
+use super::change::{Change, Item};
 use super::feature::{Difference, differences};
 use super::impact::data_path::DataPath;
 use super::plans::earlier_plan;
@@ -40,11 +40,7 @@ pub(super) fn runs_differently(plan: &Pipeline, difference: Difference) -> (Chan
         (None, false) => format!("`{part}` runs differently, although its text is the same: {what}"),
         (None, true) => format!("the scenario runs differently, although its text is the same: {what}"),
     };
-    (Change::new(&P004, &item(plan), part, message), uses)
-}
-
-fn item(plan: &Pipeline) -> Item {
-    Item { kind: ItemKind::Scenario, name: plan.scenario.clone() }
+    (Change::new(&P004, &Item::scenario(&plan.scenario), part, message), uses)
 }
 
 /// Sources that now read files which other scenarios did not write before.
@@ -60,7 +56,7 @@ pub(super) fn new_inputs(old: &Pipeline, new: &Pipeline, [old_plans, new_plans]:
             .collect();
         if !added.is_empty() {
             let message = format!("the source `{name}` now also reads {}", added.join(", and "));
-            changes.push((Change::new(&P004, &item(new), name, message), None));
+            changes.push((Change::new(&P004, &Item::scenario(&new.scenario), name, message), None));
         }
     }
     changes

@@ -3,7 +3,7 @@
 //! The compiler checks each sink against its contract, so this module only looks for new errors of that kind. They are reported at the
 //! sink, whether a scenario, a reusable step or the contract of a source caused them.
 
-use super::change::{Change, FileSpan, Item, ItemKind};
+use super::change::{Change, FileSpan, Item};
 use super::scenario_change::{ScenarioChange, find_sink, find_span};
 use super::side::ParsedFiles;
 use runi_lang::ast::{Scenario, StepUse};
@@ -51,7 +51,7 @@ pub(super) fn new_mismatches(before: Option<&Workspace>, after: &Workspace, pars
     let known: BTreeSet<(&str, &str, &str, &str)> = old.iter().map(Mismatch::key).collect();
     let is_new = |mismatch: &&Mismatch| !known.contains(&mismatch.key()) && is_field_unchanged(mismatch, parsed);
     let change = |mismatch: &Mismatch| {
-        let item = Item { kind: ItemKind::Scenario, name: mismatch.scenario.clone() };
+        let item = Item::scenario(&mismatch.scenario);
         let kind = if mismatch.is_sink { "sink" } else { "step" };
         let message = format!("the {kind} `{}` does not match its contract: {}", mismatch.part, mismatch.message);
         let mut change = Change::new(&P001, &item, mismatch.part.clone(), message);
@@ -124,7 +124,7 @@ fn is_field_unchanged(mismatch: &Mismatch, parsed: [&ParsedFiles; 2]) -> bool {
     let name = &mismatch.contract;
     match parsed.map(|parsed| parsed.contracts.get(name)) {
         // Its file did not change.
-        [None, None] => !parsed.iter().any(|parsed| parsed.excluded.contains(&Item { kind: ItemKind::Contract, name: name.clone() })),
+        [None, None] => !parsed.iter().any(|parsed| parsed.excluded.contains(&Item::contract(name))),
         [Some(old), Some(new)] => {
             let field =
                 |contract: &Contract| contract.field(&mismatch.field).map(|field| (field.ty.clone(), is_never_null(contract, &field.name)));

@@ -1,6 +1,6 @@
 //! Finds contracts that both a changed and an unchanged file of the new version declare.
 
-use super::change::{Item, ItemKind};
+use super::change::Item;
 use super::request::RequestError;
 use super::selection::{declares_contract, read_texts};
 use super::side::{ParsedContract, ParsedFiles, Side};
@@ -31,7 +31,7 @@ pub(super) fn exclude_duplicates(side: &Side, before: &ParsedFiles, after: &mut 
             let (path, text) = (Arc::clone(&path), Arc::clone(&text));
             let first = ParsedContract { contract: Arc::new(contract), path, spans: Arc::new(file.spans), text };
             after.contracts.remove(name);
-            after.excluded.insert(Item { kind: ItemKind::Contract, name: name.clone() });
+            after.excluded.insert(Item::contract(name));
             after.problems.push(duplicate_contract(duplicate.place(), name, first.place()));
         }
     }

@@ -5,7 +5,7 @@
 //! reported for the affected scenario, if possible under the same rules as if the feature had changed.
 
 use super::batches::{self, Version};
-use super::change::{Change, Item, ItemKind};
+use super::change::{Change, Item};
 use super::context::{new_inputs, runs_differently};
 use super::contract::MakeEngine;
 use super::feature::{Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker, with_new_plugins};
@@ -180,7 +180,7 @@ impl Effects {
 
 /// The differences between two plans of a scenario, each with the reusable step that the part uses.
 fn plan_changes(old: &Pipeline, new: &Pipeline, has_other_secret: bool, engine: &dyn SqlEngine) -> Vec<(Change, Option<String>)> {
-    let item = Item { kind: ItemKind::Scenario, name: new.scenario.clone() };
+    let item = Item::scenario(&new.scenario);
     let change = |rule, part: &str, message: String| Change::new(rule, &item, part, message);
     let (old, of_plugins) = with_new_plugins(old, new);
     let (old, mut changes) = (&old, Vec::new());
@@ -244,7 +244,7 @@ fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<Chang
     let place = |environment: &Environment| {
         environment.outputs.as_ref().map_or_else(|| "the paths of the sinks".to_owned(), |outputs| format!("`{outputs}`"))
     };
-    let item = Item { kind: ItemKind::Scenario, name: plan.scenario.clone() };
+    let item = Item::scenario(&plan.scenario);
     let message = format!("its outputs now go to {} instead of {}", place(new), place(old));
     (old.outputs != new.outputs && !plan.sinks.is_empty()).then(|| Change::new(&R003, &item, "", message))
 }
@@ -288,8 +288,5 @@ fn weaker_masks(item: &Item, old: &SinkNode, new: &SinkNode) -> Vec<Change> {
 
 /// Whether a source of the plan has a sensitive column.
 fn has_sensitive_source(plan: &Pipeline) -> bool {
-    plan.nodes.iter().any(|node| match &node.kind {
-        NodeKind::Source(source) => source.contract.iter().any(|binding| !binding.contract.sensitive_fields().is_empty()),
-        NodeKind::Rows(_) | NodeKind::Query(_) => false,
-    })
+    plan.sources().flat_map(|(_, source)| &source.contract).any(|binding| !binding.contract.sensitive_fields().is_empty())
 }

@@ -4,7 +4,7 @@ use super::finding::{Evidence, Finding};
 use super::report::{Diff, LiveDrift};
 use runi_model::compatibility::Level;
 use runi_model::contract::Contract;
-use runi_model::ir::{Location, NodeKind, Pipeline, Route};
+use runi_model::ir::{Location, Pipeline, Route};
 use runi_model::probe::{Answer, DataProbe, Probe, Question};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -98,8 +98,7 @@ fn uncastable_fields(data: &dyn DataProbe, probe: &Probe<'_>, questions: &[Quest
 pub fn add_live_drift(diff: &mut Diff, data: &dyn DataProbe, pipelines: &[Pipeline], root: &Path, level: Level) {
     let mut unchecked = BTreeSet::new();
     for pipeline in pipelines {
-        for node in &pipeline.nodes {
-            let NodeKind::Source(source) = &node.kind else { continue };
+        for (node, source) in pipeline.sources() {
             let Some(binding) = &source.contract else { continue };
             let (location, contract) = (&source.location, &binding.contract);
             let probe = Probe { name: &node.name, location, contract, before: None, sensitive: &[], root };
@@ -135,10 +134,8 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
         }
     };
     for pipeline in pipelines {
-        for node in &pipeline.nodes {
-            if let NodeKind::Source(source) = &node.kind
-                && source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract)
-            {
+        for (node, source) in pipeline.sources() {
+            if source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract) {
                 add(&node.name, &source.location, true);
             }
         }

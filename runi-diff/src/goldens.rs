@@ -1,6 +1,6 @@
 //! Compares the files of goldens. They are data, so they do not belong to the files that are compared otherwise.
 
-use super::change::{Change, FileSpan, Item, ItemKind};
+use super::change::{Change, FileSpan, Item};
 use super::feature::named_arguments;
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, located_accepts};
@@ -43,7 +43,7 @@ fn golden_change(pair: &Pair, (path, text): &FileText, scenario: &Scenario, gold
     let is_path = |name: &str| !["sink", "of"].contains(&name) && (!Golden::MODES.contains(&name) || is_source(name));
     let files = named_arguments(&golden.args).into_iter().filter(|(name, _)| is_path(name));
     let (rule, message) = files.map(|(_, file)| with_variables(&file, &environment)).find_map(|file| file_change(pair, &file))?;
-    let item = Item { kind: ItemKind::Scenario, name: scenario.name.value.clone() };
+    let item = Item::scenario(&scenario.name.value);
     let after = Some(FileSpan { path: path.to_string(), range: golden.range });
     Some(ScenarioChange {
         change: Change { after, ..Change::new(rule, &item, "", message) },

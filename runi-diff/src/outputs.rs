@@ -4,7 +4,7 @@
 //! time. This module compares the plans of both versions instead. Consumers are taken from the new version, because one that no longer
 //! needs the column is not affected.
 
-use super::change::{Change, Item, ItemKind};
+use super::change::{Change, Item};
 use super::impact::Package;
 use super::impact::data_path::DataPath;
 use super::plans::earlier_plan;
@@ -14,7 +14,7 @@ use runi_lang::workspace::Workspace;
 use runi_model::compatibility::Verdict::{self, Breaking, Review};
 use runi_model::compatibility::rules::{P002, P003, P006, P007};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{ContractBinding, Csv, Format, Location, NodeKind, Pipeline, Route, SinkColumn, SinkNode};
+use runi_model::ir::{ContractBinding, Csv, Format, Location, Pipeline, Route, SinkColumn, SinkNode};
 use runi_model::sql::SqlEngine;
 use std::cmp::Reverse;
 
@@ -101,8 +101,7 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
     });
     let mut consumers = Vec::new();
     for (directory, plan, scenario) in own.chain(others) {
-        for node in &plan.nodes {
-            let NodeKind::Source(source) = &node.kind else { continue };
+        for (node, source) in plan.sources() {
             let Some(binding) = source.contract.as_deref() else { continue };
             if DataPath::new(directory, &source.location.path).is_some_and(|read| read.overlaps(&written)) {
                 consumers.push(Consumer { scenario: scenario.clone(), source: &node.name, binding, location: &source.location });
@@ -110,10 +109,6 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
         }
     }
     consumers
-}
-
-fn scenario_item(plan: &Pipeline) -> Item {
-    Item { kind: ItemKind::Scenario, name: plan.scenario.clone() }
 }
 
 /// Finds other positions of the columns in a file whose readers know only positions. A contract sets the order by itself.
@@ -127,7 +122,7 @@ fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
     let (sink, before, after) = (base_name(&new.name), &moved.0.name, &moved.1.name);
     let at = new.columns.iter().position(|column| column.name == *after).map_or(0, |at| at + 1);
     let message = format!("column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no header");
-    Some(Change::new(&P006, &scenario_item(plan), sink, message))
+    Some(Change::new(&P006, &Item::scenario(&plan.scenario), sink, message))
 }
 
 /// Finds new columns, and another order, that the contract of a consumer does not allow.
@@ -157,7 +152,7 @@ fn rejected_columns(Output { plan, old, new }: &Output<'_>, consumers: &[Consume
         };
         let reader = format!("the source `{}` of {}", consumer.source, consumer.scenario);
         let message = format!("the sink `{sink}` {what}, which `{}` does not allow in {reader}", contract.name);
-        Some(Change::new(&P007, &scenario_item(plan), sink, message))
+        Some(Change::new(&P007, &Item::scenario(&plan.scenario), sink, message))
     })
 }
 
@@ -198,7 +193,7 @@ fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[
             (&P003, format!("the sink `{sink_name}` now writes `{column}` as {types}, but {source} expects `{}`", field.ty))
         }
     };
-    let mut change = Change::new(rule, &scenario_item(plan), format!("{sink_name}.{column}"), message);
+    let mut change = Change::new(rule, &Item::scenario(&plan.scenario), format!("{sink_name}.{column}"), message);
     change.consumer = *verdict;
     change.columns = vec![column.clone()];
     Some(change)

@@ -1,6 +1,6 @@
 //! One of the two compared versions: its file tree, and the parsed contents of changed files.
 
-use super::change::{Item, ItemKind};
+use super::change::Item;
 use super::contract::LocatedContract;
 use super::report::SideInfo;
 use crate::git::GitError;
@@ -198,11 +198,7 @@ impl ParsedFiles {
                 Items::Feature(feature) if errors.is_empty() => {
                     self.features.insert(path, Arc::unwrap_or_clone(feature));
                 }
-                Items::Feature(feature) => {
-                    let scenarios = feature.scenarios.iter().map(|scenario| (ItemKind::Scenario, scenario.name.value.clone()));
-                    let steps = feature.steps.iter().map(|step| (ItemKind::Step, step.display_name()));
-                    self.excluded.extend(scenarios.chain(steps).map(|(kind, name)| Item { kind, name }));
-                }
+                Items::Feature(feature) => self.excluded.extend(Item::all_in(&feature)),
             }
         }
         self.problems.extend(errors);
@@ -215,7 +211,7 @@ impl ParsedFiles {
         for contract in file.contracts {
             let name = contract.name.clone();
             if broken.contains(&name) {
-                self.excluded.insert(Item { kind: ItemKind::Contract, name });
+                self.excluded.insert(Item::contract(&name));
                 continue;
             }
             let parsed =

@@ -22,6 +22,7 @@ use runi_model::diagnostic::{Code, Severity};
 use runi_model::diagnostics::emit::REFUSED_INPUT;
 use runi_model::graph::Graph;
 use runi_model::ir::{Origin, Pipeline, SourceNode};
+use runi_model::types::DataType;
 use std::fmt;
 
 /// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
@@ -35,6 +36,18 @@ fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
         (source.contract.as_ref().is_some_and(|binding| !binding.contract.renamed.is_empty()), "`@renamed_from`"),
     ];
     refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what.to_owned()))
+}
+
+/// A limit of `@range` or `@length` as SQL. `literal` writes those that are not exact numbers.
+fn range_limit(limit: &str, ty: &DataType, literal: impl FnOnce(&str) -> Expressed<String>) -> Expressed<String> {
+    let limit = limit.trim().trim_matches(['\'', '"']);
+    let text = limit.replace('_', "");
+    if !ty.is_numeric() || translate::is_float(ty) {
+        return literal(&text);
+    }
+    // A cast would round the limit.
+    let is_plain = text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
+    is_plain.then_some(text).ok_or_else(|| format!("the limit `{limit}`"))
 }
 
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.

@@ -3,6 +3,7 @@
 use crate::mask::Unreadable;
 use crate::sink::Unfinished;
 use runi_model::ir::{POSTGRES, System, scheme};
+use runi_model::text::quoted;
 use runi_plugin::PluginError;
 use runi_state::StateError;
 use std::fmt;
@@ -81,9 +82,7 @@ pub enum EngineError {
     )]
     Changed { source_name: String, file: String },
     /// The columns of a source differ from its contract in a way that `@drift` does not allow.
-    #[error(
-        "source `{source_name}`: the columns do not match contract `{contract}`: {details}; to fix this, correct the file or the contract"
-    )]
+    #[error("source `{source_name}`: the columns do not match contract `{contract}`: {details}; correct the file or the contract")]
     Drift { source_name: String, contract: String, details: String },
     /// A row violated a rule with the policy `fail`.
     #[error("stage `{stage}`: {message}")]
@@ -211,10 +210,6 @@ fn missing(pattern: &str) -> String {
     } else {
         format!("no file matches `{pattern}`")
     }
-}
-
-fn quoted<T: fmt::Display>(names: impl IntoIterator<Item = T>) -> String {
-    names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
 impl EngineError {

@@ -1,5 +1,6 @@
 //! Converts names, types and descriptions to contract syntax.
 
+use runi_lang::syntax::text::quote;
 pub(crate) use runi_lang::syntax::write::{prose, words as one_line};
 use runi_model::types::DataType;
 
@@ -22,7 +23,7 @@ pub(crate) fn data_type(ty: &DataType) -> String {
 
 /// Quotes a word if it needs quotes.
 fn quoted(word: &str) -> String {
-    if is_name(word) { word.to_owned() } else { format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"")) }
+    if is_name(word) { word.to_owned() } else { quote(word) }
 }
 
 /// Whether a word is a valid name without quotes.

@@ -22,6 +22,7 @@ pub mod ir;
 pub mod lookup;
 pub mod markdown;
 pub mod name;
+pub mod path;
 pub mod pattern;
 pub mod probe;
 pub mod record;

@@ -84,24 +84,21 @@ impl DataType {
     /// Whether it is an `enum(…)`, or has one inside.
     #[must_use]
     pub fn has_enum(&self) -> bool {
-        match self {
-            Self::Enum(_) => true,
-            Self::List(item) => item.has_enum(),
-            Self::Map(key, value) => key.has_enum() || value.has_enum(),
-            Self::Struct(parts) => parts.iter().any(|(_, part)| part.has_enum()),
-            _ => false,
-        }
+        self.has(|ty| matches!(ty, Self::Enum(_)))
     }
 
     /// Whether it is `json`, or has it inside.
     #[must_use]
     pub fn has_json(&self) -> bool {
+        self.has(|ty| matches!(ty, Self::Json))
+    }
+
+    fn has(&self, is_wanted: fn(&Self) -> bool) -> bool {
         match self {
-            Self::Json => true,
-            Self::List(item) => item.has_json(),
-            Self::Map(key, value) => key.has_json() || value.has_json(),
-            Self::Struct(parts) => parts.iter().any(|(_, part)| part.has_json()),
-            _ => false,
+            Self::List(item) => item.has(is_wanted),
+            Self::Map(key, value) => key.has(is_wanted) || value.has(is_wanted),
+            Self::Struct(parts) => parts.iter().any(|(_, part)| part.has(is_wanted)),
+            _ => is_wanted(self),
         }
     }
 

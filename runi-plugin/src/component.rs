@@ -27,9 +27,12 @@ const MAX_REQUESTS: usize = 10_000;
 
 /// The machine code of a component. The newest version of each plugin stays in memory.
 pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, Problem> {
-    static COMPILED: Mutex<BTreeMap<String, (String, PluginPre<State>)>> = Mutex::new(BTreeMap::new());
-    let mut compiled = lock(&COMPILED);
-    if let Some((_, code)) = compiled.get(&plugin.name).filter(|(digest, _)| *digest == plugin.digest) {
+    /// The digest and the code. Each plugin has its own lock, so that a slow compilation delays no other one.
+    type Newest = Arc<Mutex<Option<(String, PluginPre<State>)>>>;
+    static COMPILED: Mutex<BTreeMap<String, Newest>> = Mutex::new(BTreeMap::new());
+    let newest = Arc::clone(lock(&COMPILED).entry(plugin.name.clone()).or_default());
+    let mut compiled = lock(&newest);
+    if let Some((_, code)) = compiled.as_ref().filter(|(digest, _)| *digest == plugin.digest) {
         return Ok(code.clone());
     }
     let refuse = |why: String| Problem::CannotStart { why: format!("`{file}` {why}") };
@@ -49,7 +52,7 @@ pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, 
     let code = host::add_to_linker::<_, HasSelf<_>>(&mut linker, |state| state)
         .and_then(|()| PluginPre::new(linker.instantiate_pre(&component)?))
         .map_err(|error| refuse(format!("does not have the interface of `plugin.wit`: {error:#}")))?;
-    compiled.insert(plugin.name.clone(), (plugin.digest.clone(), code.clone()));
+    *compiled = Some((plugin.digest.clone(), code.clone()));
     Ok(code)
 }
 

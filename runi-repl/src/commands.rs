@@ -6,7 +6,7 @@ use crate::export::Host;
 use crate::operations::{OPERATIONS, table};
 use crate::rows::{self, Rows, Stop, Wanted};
 use crate::select::Select;
-use crate::session::{Output, Reply, Session};
+use crate::session::{Note, Output, Reply, Session};
 use runi_model::text::{number, plural};
 use runi_test::table::Table;
 use std::fmt::Write;
@@ -126,7 +126,7 @@ impl Session {
         let select = Select::of(name);
         let plan = self.chain.plan(&select)?;
         let (found, record) = rows::find(&plan, Wanted::First { limit: self.limit, enough: None }, &catalog.options, stop)?;
-        let mut note = format!("{} of {}: the {} `{name}`", at + 1, names.len(), entry.kind);
+        let mut note = format!("step {} of {}: the {} `{name}`", at + 1, names.len(), entry.kind);
         if let Some(stage) = record.stages.iter().find(|stage| stage.name == view(&entry.node)) {
             let (read, passed) = (plural(stage.rows_in, "row"), number(stage.passed));
             let _ = write!(
@@ -137,14 +137,14 @@ impl Session {
             );
         }
         let mut reply = self.reply(found.rows, &record);
-        reply.notes.retain(|(word, _)| *word != "Invalid");
-        reply.notes.push(("Step", note));
+        reply.notes.retain(|note| !matches!(note, Note::Warning(_)));
+        reply.notes.push(Note::Info(note));
         match names.get(at + 1) {
             Some(next) => {
-                reply.notes.push(("Next", format!("`:step` runs `{next}`")));
+                reply.notes.push(Note::Help(format!("`:step` runs `{next}`")));
                 self.stepping = Some((slug, at + 1));
             }
-            None => reply.notes.push(("Finished", format!("`{slug}`; nothing was written"))),
+            None => reply.notes.push(Note::Info(format!("`{slug}` has finished; nothing was written"))),
         }
         self.current = Some((select, Columns::of(&plan.node)));
         Ok(reply)

@@ -30,5 +30,5 @@ pub use complete::Candidate;
 pub use error::Error;
 pub use export::Host;
 pub use rows::Rows;
-pub use session::{Output, Reply, Session};
+pub use session::{Note, Output, Reply, Session};
 pub use tokens::is_complete;

@@ -47,8 +47,16 @@ pub enum Output {
 #[derive(Debug, Clone, Default)]
 pub struct Reply {
     pub output: Output,
-    /// What else people should know: a word and a text.
-    pub notes: Vec<(&'static str, String)>,
+    pub notes: Vec<Note>,
+}
+
+/// A sentence about a reply.
+#[derive(Debug, Clone)]
+pub enum Note {
+    Info(String),
+    Warning(String),
+    /// What to do next.
+    Help(String),
 }
 
 impl From<Output> for Reply {
@@ -66,11 +74,11 @@ pub(crate) fn named<'a, 'l>(tokens: &'a [Token<'l>]) -> (Option<&'l str>, &'a [T
 }
 
 /// A note for each source or step that has left out invalid rows.
-pub(crate) fn invalid(record: &RunRecord) -> Vec<(&'static str, String)> {
+pub(crate) fn invalid(record: &RunRecord) -> Vec<Note> {
     let mut notes = Vec::new();
     for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
         let read = plural(stage.rows_in, "row");
-        notes.push(("Invalid", format!("`{}` left out {} of the {read} that it has read", stage.name, stage.quarantined)));
+        notes.push(Note::Warning(format!("`{}` left out {} of the {read} that it has read as invalid", stage.name, stage.quarantined)));
     }
     notes
 }
@@ -188,7 +196,7 @@ impl Session {
     pub(crate) fn reply(&self, rows: Rows, record: &RunRecord) -> Reply {
         let mut notes = Vec::new();
         if rows.has_more {
-            notes.push(("Limited", format!("to {}; `:limit N` shows more", plural(self.limit as u64, "row"))));
+            notes.push(Note::Info(format!("the table shows only {}; `:limit N` shows more", plural(self.limit as u64, "row"))));
         }
         notes.extend(invalid(record));
         Reply { output: Output::Rows(rows), notes }

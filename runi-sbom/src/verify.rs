@@ -18,6 +18,7 @@ use crate::oci::{Descriptor, Manifest};
 use crate::statement::{CHANGES, Changes, PROVENANCE, Statement, TEST_RESULT, TestResults};
 use runi_lang::workspace::manifest::{KeyOwner, Policy, Purpose, Requirement, TrustedKey};
 use runi_model::scalar::{Date, Version};
+use runi_model::text::quoted;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,10 +149,6 @@ impl Signatures {
     fn of(&self, predicate_type: &str) -> impl Iterator<Item = &Statement> {
         self.statements.iter().map(|(_, statement)| statement).filter(move |statement| statement.predicate_type == predicate_type)
     }
-}
-
-fn quoted<'n>(names: impl Iterator<Item = &'n str>) -> String {
-    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
 fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {

@@ -1,7 +1,8 @@
 //! The names of datasets, as <https://openlineage.io/docs/spec/naming> has them. Other programs use the same ones, so their lineage joins ours.
 
 use runi_model::ir::{KAFKA, POSTGRES, TableName, scheme};
-use std::path::{Component, Path, PathBuf};
+use runi_model::path::normalized;
+use std::path::PathBuf;
 
 /// Where the paths of a scenario lead.
 #[derive(Debug, Clone)]
@@ -34,7 +35,7 @@ impl Places {
     /// The namespace and the name of a [`place`].
     pub(crate) fn name(&self, place: &str) -> (String, String) {
         let Some((scheme, (_, rest))) = scheme(place).zip(place.split_once("://")) else {
-            return ("file".to_owned(), normal(&self.root.join(place)).to_string_lossy().replace('\\', "/"));
+            return ("file".to_owned(), normalized(&self.root.join(place)).to_string_lossy().replace('\\', "/"));
         };
         let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
         match (scheme, TableName::of_address(place).zip(path.split_once('/'))) {
@@ -71,19 +72,6 @@ pub(crate) fn place(path: &str) -> String {
         place = directory.to_owned();
     }
     place
-}
-
-/// Without `.` and `..`.
-fn normal(path: &Path) -> PathBuf {
-    let mut normal = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::ParentDir => _ = normal.pop(),
-            Component::CurDir => {}
-            part => normal.push(part),
-        }
-    }
-    normal
 }
 
 #[cfg(test)]

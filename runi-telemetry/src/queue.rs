@@ -84,7 +84,7 @@ impl Queue {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.0.0)
     }
 
     fn wait_while(&self, limit: Duration, holds: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {

@@ -15,7 +15,7 @@ use runi_lang::ast::{
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
-use runi_model::ir::{ContractBinding, Csv, Format, GoldenMode, Location, NodeKind, Pipeline};
+use runi_model::ir::{ContractBinding, Csv, Format, GoldenMode, Location, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -29,8 +29,7 @@ const NULL: &str = "\\N";
 
 pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<Case, String> {
     let (mut names, mut sources) = (Vec::new(), Vec::new());
-    for node in &pipeline.nodes {
-        let NodeKind::Source(source) = &node.kind else { continue };
+    for (node, source) in pipeline.sources() {
         names.push(node.name.as_str());
         sources.push(ExampleSource {
             contract: source.contract.as_ref().map(|binding| &binding.contract),

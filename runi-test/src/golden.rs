@@ -129,7 +129,7 @@ fn is_csv(path: &str) -> bool {
 
 /// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
 fn line_of_column(table: &Table, lines: &[usize], path: &str, name: &str) -> Option<usize> {
-    let row = table.columns.iter().position(|column| column == name).and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
+    let row = table.position(name).and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
     if is_csv(path) { Some(1) } else { lines.get(row.unwrap_or(0)).copied() }
 }
 
@@ -144,9 +144,7 @@ pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
 fn repeated_key(table: &Table, schema: &SchemaRef, key: &[String]) -> Result<Option<(usize, String)>, String> {
     let mut keys = vec![Row::new(); if key.is_empty() { 0 } else { table.rows.len() }];
     for name in key {
-        let (Some(at), Ok(field)) = (table.columns.iter().position(|column| column == name), schema.field_with_name(name)) else {
-            return Ok(None);
-        };
+        let (Some(at), Ok(field)) = (table.position(name), schema.field_with_name(name)) else { return Ok(None) };
         let texts: Vec<Option<&str>> = table.rows.iter().map(|row| row[at].as_deref()).collect();
         canonical_texts(&texts, field.data_type())?.into_iter().zip(&mut keys).for_each(|(cell, key)| key.push(cell.unwrap_or_else(Some)));
     }

@@ -1,7 +1,8 @@
 //! Runs tests on all cores.
 
+use runi_model::lock;
 use std::sync::mpsc::{SendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The planner recurses as deeply as expressions nest.
 const STACK_SIZE: usize = 64 << 20;
@@ -19,7 +20,7 @@ pub(crate) fn map<J: Send, R: Send>(jobs: impl Iterator<Item = J>, work: impl Fn
     std::thread::scope(|scope| {
         let spawn = |_| {
             let receiver = Arc::clone(&receiver);
-            let next = move || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv().ok();
+            let next = move || lock(&receiver).recv().ok();
             let run = move || std::iter::from_fn(next).map(|(index, job)| (index, work(job))).collect::<Vec<_>>();
             std::thread::Builder::new().stack_size(STACK_SIZE).spawn_scoped(scope, run).ok()
         };

@@ -17,7 +17,7 @@ use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
-use runi_model::ir::{Format, Location, NodeKind, Pipeline, SyntheticNode};
+use runi_model::ir::{Format, Location, Pipeline, SyntheticNode};
 use runi_model::record::StageRecord;
 use runi_model::sql::Bindings;
 use serde_json::{Value, json};
@@ -38,10 +38,8 @@ pub(crate) type Rejected = Vec<(String, Vec<Violation>)>;
 
 /// The sources that get rows, with their contracts. One that reads an earlier output stays empty.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
-    pipeline.nodes.iter().filter_map(|node| match &node.kind {
-        NodeKind::Source(source) if !source.previous => Some((&node.name, &source.contract.as_ref()?.contract)),
-        _ => None,
-    })
+    let filled = pipeline.sources().filter(|(_, source)| !source.previous);
+    filled.filter_map(|(node, source)| Some((&node.name, &source.contract.as_ref()?.contract)))
 }
 
 /// Writes a file for each source: valid rows, and then those that break a rule.

@@ -7,7 +7,7 @@ use runi_engine::source::plain;
 use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::text::plural;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -59,6 +59,16 @@ fn content(line: usize, message: impl Into<String>) -> TableError {
 }
 
 impl Table {
+    pub(crate) fn position(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|column| column == name)
+    }
+
+    /// The values of a column without nulls and repetitions, in the order of the rows.
+    pub(crate) fn distinct(&self, at: usize) -> Vec<String> {
+        let mut seen = HashSet::new();
+        self.rows.iter().filter_map(|row| row.get(at)?.clone()).filter(|cell| seen.insert(cell.clone())).collect()
+    }
+
     /// Reads a golden: `.csv` (with a header; empty cells are null), `.jsonl`, or `.json` (an array of objects, or one object per line).
     /// `path` is relative to the workspace. Also returns the line on which each row starts. An empty file has no columns.
     /// `schema` tells which columns have the type `json`.

@@ -39,33 +39,15 @@ outputs:
 runs:
   using: composite
   steps:
-    - name: Find runi
-      id: find
-      shell: bash
-      env:
-        VERSION: ${{ inputs.version }}
-      run: |
-        if command -v runi > /dev/null; then
-          echo "found=true" >> "$GITHUB_OUTPUT"
-        else
-          echo "root=$RUNNER_TEMP/runi-$VERSION" >> "$GITHUB_OUTPUT"
-        fi
-    - name: Restore runi from the cache
-      id: cache
-      if: ${{ steps.find.outputs.found != 'true' }}
-      uses: actions/cache@v4
-      with:
-        path: ${{ steps.find.outputs.root }}
-        key: runi-${{ inputs.version }}-${{ runner.os }}-${{ runner.arch }}
     - name: Install runi
-      if: ${{ steps.find.outputs.found != 'true' && steps.cache.outputs.cache-hit != 'true' }}
       shell: bash
       env:
-        VERSION: ${{ inputs.version }}
-        ROOT: ${{ steps.find.outputs.root }}
+        RUNI_VERSION: ${{ inputs.version }}
       run: |
-        rustup toolchain install stable --profile minimal --no-self-update
-        cargo +stable install --locked --git https://github.com/runink-org/runi --tag "$VERSION" --root "$ROOT" runi-cli --features kafka-tls
+        if ! command -v runi > /dev/null; then
+          RUNI_BIN="$RUNNER_TEMP/runi-$RUNI_VERSION" sh "$GITHUB_ACTION_PATH/../../../packaging/install.sh"
+          echo "$RUNNER_TEMP/runi-$RUNI_VERSION" >> "$GITHUB_PATH"
+        fi
     - name: Fetch the history for the comparison
       shell: bash
       working-directory: ${{ inputs.directory }}
@@ -85,16 +67,12 @@ runs:
       shell: bash
       working-directory: ${{ inputs.directory }}
       env:
-        ROOT: ${{ steps.find.outputs.root }}
         ASKED: ${{ inputs.base }}
         EVENT: ${{ github.event.pull_request.base.sha || github.event.before }}
         ENVIRONMENT: ${{ inputs.environment }}
         CLUSTER: ${{ inputs.cluster }}
         BLOB_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.event.pull_request.head.sha || github.sha }}/
       run: |
-        if [ -n "$ROOT" ]; then
-          PATH="$ROOT/bin:$PATH"
-        fi
         # A directory of its own: one job may review several workspaces.
         report="$(mktemp -d "$RUNNER_TEMP/runi-report.XXXXXX")"
         against=()

@@ -207,7 +207,7 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
             @if run.state() == State::Succeeded {
                 @let place = site.viewer.map(|_| format!(" --cluster --workspace {} --env {}", slug(&run.workspace), run.environment));
                 @let command = format!("runi replay {}{}", run.scenario, place.unwrap_or_default());
-                p { (sentence(&format!("`{command}` lists the rows that still wait, and says how mended ones reach the outputs."))) }
+                p { (sentence(&format!("`{command}` lists the rows that still wait, and says how corrected ones reach the outputs."))) }
             }
         }
     };

@@ -68,7 +68,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     let count = plural(fetched.files() as u64, "file");
     shell.status(Tone::Good, "Added", &format!("the package `{}` with {count} in `{PACKAGES}/{}`; commit them", args.name, args.name));
     for setting in fetched.unused_plugins(&manifest::read(FILE, &text).manifest) {
-        shell.status(Tone::Note, "Plugin", &format!("to use it, write {setting} in `Runi.toml`"));
+        shell.help(&format!("to use its plugin, write {setting} in `Runi.toml`"));
     }
     Ok(Exit::Ok)
 }

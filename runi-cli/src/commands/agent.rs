@@ -120,11 +120,11 @@ impl MachineArgs {
                 return Err(CommandError::usage(format!("`--data`: `{}` is not a directory", path.display())));
             }
             let herd = herd.as_ref().map_or_else(|| "all herds".to_owned(), |herd| format!("the herd `{herd}`"));
-            shell.status(Tone::Note, "Data", &format!("{} for {herd}", path.display()));
+            shell.status(Tone::Note, "Using", &format!("the data in `{}` for {herd}", path.display()));
         }
         check_separate(&data)?;
         if data.is_empty() {
-            shell.status(Tone::Warn, "Data", "none; `--data DIR` names the data that scenarios can use");
+            shell.warn("scenarios have no data on this machine; `--data DIR` names some");
         }
         let options = runi_agent::Options {
             name: identity.name().to_owned(),
@@ -139,11 +139,11 @@ impl MachineArgs {
         let known = Known { identity: Mutex::new(identity), directory: directory.to_owned() };
         let agent = Agent::new(options, Box::new(known), members).map_err(CommandError::io("write", directory))?;
         for problem in agent.unenforced() {
-            shell.status(Tone::Warn, "Limits", problem);
+            shell.warn(problem);
         }
         if let Some(address) = &self.executors {
             let (listener, address) = listen_for_agents(address)?;
-            shell.status(Tone::Note, "Executors", &format!("other machines reach this one at {address}"));
+            shell.status(Tone::Note, "Listening", &format!("for the executors of other machines at {address}"));
             agent.listen(listener, address);
         }
         Ok(agent)
@@ -250,12 +250,12 @@ pub(super) async fn serve(agent: Arc<Agent>, directory: &Path, shell: &Shell) ->
             if !is_leaving(directory) {
                 return Err(CommandError::environment(refused.message()));
             }
-            shell.status(Tone::Good, "Left", "this machine is not a part of the cluster any more");
+            shell.status(Tone::Good, "Left", "the cluster");
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    shell.status(Tone::Note, "Stopping", "runs that have not ended will run again");
+    shell.status(Tone::Note, "Stopping", "the agent; runs that have not ended will run again");
     serving.abort();
     agent.stop().await;
     Ok(())

@@ -78,7 +78,7 @@ fn warn_of_failed(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> 
         |scenario: &&Scenario| scenario.last_run.as_ref().is_some_and(|run| matches!(run.state(), State::Failed | State::Skipped));
     let failed: Vec<&str> = scenarios.iter().filter(has_failed).map(|scenario| scenario.name.as_str()).collect();
     if !failed.is_empty() {
-        shell.status(Tone::Warn, "Failed", &format!("the last runs of {0}; `runi trigger {0}` runs them again", failed.join(" ")));
+        shell.warn(&format!("the last runs of {0} have failed; `runi trigger {0}` runs them again", failed.join(" ")));
     }
     Ok(())
 }
@@ -88,7 +88,7 @@ pub(super) fn started(cluster: &Cluster, runs: &[Run], wait: bool, shell: &Shell
     shell.status(Tone::Good, "Started", &plural(runs.len() as u64, "run"));
     if !wait {
         if !runs.is_empty() {
-            shell.status(Tone::Note, "Next", "`runi ps` shows how they are doing");
+            shell.help("`runi ps` shows how they are doing");
         }
         return Ok(Exit::Ok);
     }

@@ -38,11 +38,13 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
         DataFormat::Human => shell.print(&proposals.iter().map(to_text).collect::<Vec<_>>().join("\n")),
     }
     match (&args.id, args.undo) {
-        (None, _) => shell.status(Tone::Note, "Waiting", &plural(proposals.len() as u64, "change")),
-        (Some(_), true) => shell.status(Tone::Good, "Withdrawn", "your approval does not count any more"),
-        (Some(_), false) => {
-            shell.status(Tone::Good, "Approved", "with all approvals, a branch goes on by itself, and a command can be repeated")
-        }
+        (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
+        (Some(_), true) => shell.status(Tone::Good, "Withdrew", "your approval"),
+        (Some(_), false) => shell.status(
+            Tone::Good,
+            "Approved",
+            "the change; with all approvals, a branch goes on by itself, and a command can be repeated",
+        ),
     }
     Ok(Exit::Ok)
 }

@@ -35,10 +35,14 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
         DataFormat::Human => report.records.iter().for_each(|record| shell.print(&line(record))),
     }
     if report.damaged > 0 {
-        shell.status(Tone::Bad, "Changed", &format!("somebody has changed {}", plural(u64::from(report.damaged), "record")));
+        shell.status(
+            Tone::Bad,
+            "Failed",
+            &format!("to verify the log: somebody has changed {}", plural(u64::from(report.damaged), "record")),
+        );
         return Ok(Exit::Differences);
     }
-    shell.status(Tone::Good, "Verified", &format!("the log is intact; its last hash is {}", report.last_hash));
+    shell.status(Tone::Good, "Verified", &format!("the log; its last hash is {}", report.last_hash));
     Ok(Exit::Ok)
 }
 

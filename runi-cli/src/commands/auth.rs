@@ -35,13 +35,11 @@ pub(crate) enum AuthCommand {
     Revoke(RevokeArgs),
     /// Let people or programs log in with an identity provider
     Trust(TrustArgs),
-    /// Stop to trust an identity provider, and remove the accounts that it has confirmed
-    Distrust(DistrustArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The provider must support OpenID Connect. Register a public client there, with `http://127.0.0.1` as redirect address. The roles of herds can name the accounts and the groups that it confirms.\n\nFor GitHub Actions, `--require` says which jobs may log in.\n\nExamples:\n  runi auth trust https://login.example.com --client-id runi\n  runi auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines"
+    after_help = "The provider must support OpenID Connect. Register a public client there, with `http://127.0.0.1` as redirect address. The roles of herds can name the accounts and the groups that it confirms.\n\nFor GitHub Actions, `--require` says which jobs may log in.\n\nExamples:\n  runi auth trust https://login.example.com --client-id runi\n  runi auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines\n  runi auth trust https://login.example.com --undo"
 )]
 pub(crate) struct TrustArgs {
     /// Address of the provider
@@ -65,14 +63,9 @@ pub(crate) struct TrustArgs {
     /// Value that a claim must have; `*` at the end stands for any text (repeatable)
     #[arg(long, value_name = "CLAIM=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
-}
-
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  runi auth distrust https://login.example.com")]
-pub(crate) struct DistrustArgs {
-    /// Address of the provider
-    #[arg(value_name = "URL")]
-    pub issuer: String,
+    /// Stop trusting the provider, and remove the accounts that it has confirmed
+    #[arg(long, conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"])]
+    pub undo: bool,
 }
 
 #[derive(Debug, Args)]
@@ -166,6 +159,11 @@ impl AuthCommand {
             Self::Token(args) => token::create(args, &cluster, global, shell)?,
             Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
             Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
+            Self::Trust(args) if args.undo => {
+                let request = RemoveProviderRequest { issuer: args.issuer.clone() };
+                cluster.call(async |client| client.remove_provider(request.clone()).await)?;
+                shell.status(Tone::Good, "Removed", &format!("`{}`, and the accounts that it has confirmed", args.issuer));
+            }
             Self::Trust(args) => {
                 let provider = Provider {
                     issuer: args.issuer.clone(),
@@ -180,11 +178,6 @@ impl AuthCommand {
                 cluster.call(async |client| client.trust_provider(request.clone()).await)?;
                 shell.status(Tone::Good, "Trusted", &format!("`{}`; others can now log in with:", args.issuer));
                 shell.print(&format!("runi login {}", cluster.login().public_location().to_text()));
-            }
-            Self::Distrust(args) => {
-                let request = RemoveProviderRequest { issuer: args.issuer.clone() };
-                cluster.call(async |client| client.remove_provider(request.clone()).await)?;
-                shell.status(Tone::Good, "Removed", &format!("`{}`, and the accounts that it has confirmed", args.issuer));
             }
             Self::Remove(args) => {
                 let request = RemoveAccountRequest { name: args.name.clone(), forget: args.forget };

@@ -35,7 +35,7 @@ pub(super) fn exec(args: &CancelArgs, global: &Global, shell: &Shell) -> Result<
     }
     let run = cancel(&found)?;
     match run.cancelled_by.is_empty() {
-        true => shell.status(Tone::Note, "Ended", &format!("`{}` had already {}", run.scenario, state(&run))),
+        true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),
         false => shell.status(Tone::Good, "Cancelled", &format!("`{}`", run.scenario)),
     }
     Ok(Exit::Ok)

@@ -1,4 +1,4 @@
-//! `runi catalog`: lists the datasets that the scenarios of the cluster write.
+//! `runi catalog`: lists, describes and annotates the datasets that the scenarios of the cluster write.
 
 use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
@@ -7,12 +7,15 @@ use crate::render;
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_api::json;
-use runi_api::v1::{CheckAccessRequest, Dataset, GetDatasetRequest, ListDatasetRunsRequest, ListDatasetsRequest};
+use runi_api::v1::{
+    CheckAccessRequest, Dataset, GetDatasetRequest, ListDatasetRunsRequest, ListDatasetsRequest, RemoveAnnotationRequest,
+    SetAnnotationRequest,
+};
 use runi_model::diagnostics::nearest;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The numbers are those of the last successful run: the rows that it has written to the place, and all that it has quarantined.\n\nExamples:\n  runi catalog\n  runi catalog --herd finance --format json\n  runi catalog out/orders.parquet"
+    after_help = "The numbers are those of the last successful run: the rows that it has written to the place, and all that it has quarantined.\n\nExamples:\n  runi catalog\n  runi catalog --herd finance --format json\n  runi catalog out/orders.parquet\n  runi catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'"
 )]
 pub(crate) struct CatalogArgs {
     /// Describe only this dataset, with its columns, contracts, annotations and runs: its place, or its id
@@ -21,6 +24,9 @@ pub(crate) struct CatalogArgs {
     /// Only the datasets of this herd
     #[arg(long, value_name = "HERD")]
     pub herd: Option<String>,
+    /// Give the dataset a line of text that all its readers see; an empty text removes it
+    #[arg(long, value_name = "NAME=TEXT", value_parser = annotation, requires = "dataset")]
+    pub annotate: Option<(String, String)>,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
@@ -32,13 +38,17 @@ const RUNS: u32 = 10;
 pub(super) fn exec(args: &CatalogArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     if let Some(name) = &args.dataset {
-        return describe(&cluster, &find(&cluster, name, args.herd.as_deref(), global)?, args.format, shell);
+        let id = find(&cluster, name, args.herd.as_deref(), global)?;
+        return match args.annotate.clone() {
+            Some((name, text)) => annotate(&cluster, SetAnnotationRequest { id, name, text }, shell),
+            None => describe(&cluster, &id, args.format, shell),
+        };
     }
     let datasets = list(&cluster, args.herd.as_deref(), global)?;
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&datasets))?,
         DataFormat::Human if datasets.is_empty() => {
-            shell.status(Tone::Note, "Empty", "no dataset matches, or you may not see it; `runi ps` lists scenarios with their herds");
+            shell.note("no dataset matches, or you may not see it; `runi ps` lists scenarios with their herds");
         }
         DataFormat::Human => shell.print(&render::cluster::datasets(&datasets)),
     }
@@ -61,7 +71,7 @@ fn list(cluster: &Cluster, herd: Option<&str>, global: &Global) -> Result<Vec<Da
 }
 
 /// The id of the dataset with this place or id.
-pub(super) fn find(cluster: &Cluster, name: &str, herd: Option<&str>, global: &Global) -> Result<String, CommandError> {
+fn find(cluster: &Cluster, name: &str, herd: Option<&str>, global: &Global) -> Result<String, CommandError> {
     let datasets = list(cluster, herd, global)?;
     let found: Vec<&Dataset> = datasets.iter().filter(|dataset| dataset.place == name).collect();
     match found.as_slice() {
@@ -90,6 +100,23 @@ fn describe(cluster: &Cluster, id: &str, format: DataFormat, shell: &Shell) -> R
     match format {
         DataFormat::Json => shell.print_json(&serde_json::json!({ "details": json::value(&details), "runs": json::list(&runs) }))?,
         DataFormat::Human => shell.print(&render::cluster::dataset(&details, &runs)),
+    }
+    Ok(Exit::Ok)
+}
+
+fn annotation(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, text)| (name.to_owned(), text.to_owned())).ok_or("write `NAME=TEXT`, or `NAME=` to remove it")
+}
+
+fn annotate(cluster: &Cluster, request: SetAnnotationRequest, shell: &Shell) -> Result<Exit, CommandError> {
+    let what = format!("the annotation `{}`", request.name);
+    if request.text.is_empty() {
+        let request = RemoveAnnotationRequest { id: request.id, name: request.name };
+        cluster.call(async |client| client.remove_annotation(request.clone()).await)?;
+        shell.status(Tone::Good, "Removed", &what);
+    } else {
+        cluster.call(async |client| client.set_annotation(request.clone()).await)?;
+        shell.status(Tone::Good, "Stored", &what);
     }
     Ok(Exit::Ok)
 }

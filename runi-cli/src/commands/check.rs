@@ -45,7 +45,7 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
         let stats = report.stats;
         let line =
             format!("parsed {}, summarized {}, checked {}, from cache {}", stats.parsed, stats.summarised, stats.checked, stats.cached);
-        shell.status(Tone::Note, "Stats", &line);
+        shell.note(&line);
     }
     // The process ends now. To free the memory of thousands of files would only take time.
     std::mem::forget(workspace);

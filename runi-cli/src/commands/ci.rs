@@ -130,7 +130,9 @@ fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, she
     shell.status(Tone::Note, "Checked", &workspace::count_problems(report));
     tests.iter().filter(|test| !test.is_ok()).for_each(|test| shell.print(&test.to_text()));
     if let Some(diff) = diff {
-        shell.print(&diff_to_text(diff, shell.colors_stdout(), false));
+        // The check has printed the errors.
+        let errors = diff.errors.iter().filter(|error| !report.diagnostics.contains(error)).cloned().collect();
+        shell.print(&diff_to_text(&Diff { errors, ..diff.clone() }, shell.colors_stdout(), false));
     }
 }
 

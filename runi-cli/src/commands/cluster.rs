@@ -143,7 +143,7 @@ impl ClusterCommand {
                 let directory = StateArgs { name: None, state: args.state.clone() }.directory(global)?;
                 let waiting = |runs| shell.status(Tone::Note, "Waiting", &format!("for the end of {}", plural(runs, "run")));
                 let name = runtime()?.block_on(leave(&directory, waiting))?;
-                shell.status(Tone::Good, "Left", &format!("`{name}` is not a part of the cluster any more"));
+                shell.status(Tone::Good, "Left", &format!("the cluster as `{name}`"));
             }
             Self::Status(args) => {
                 let status = Cluster::connect()?.call(async |client| client.get_status(GetStatusRequest {}).await)?;
@@ -193,8 +193,8 @@ impl ClusterCommand {
                 while args.wait && cluster.call(async |client| client.get_status(GetStatusRequest {}).await)?.agents.iter().any(is_busy) {
                     std::thread::sleep(Duration::from_secs(1));
                 }
-                let said = if args.undo { "starts runs again" } else { "starts no more runs" };
-                shell.status(Tone::Good, "Done", &format!("`{}` {said}", args.name));
+                let (word, effect) = if args.undo { ("Resumed", "runs again") } else { ("Drained", "no more runs") };
+                shell.status(Tone::Good, word, &format!("`{}`; it starts {effect}", args.name));
             }
             Self::Remove(args) => {
                 let request = RemoveMachineRequest { name: args.name.clone() };

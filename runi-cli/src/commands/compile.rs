@@ -6,7 +6,7 @@ use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
 use crate::render::graph::Graph;
 use crate::render::{dot, mermaid, plan};
-use crate::shell::Shell;
+use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::{Args, ValueEnum};
 use runi_emit::{Dialect, DuckDb, Postgres};
@@ -97,7 +97,7 @@ fn translate(mut pipelines: Vec<Pipeline>, args: &CompileArgs, shell: &Shell) ->
     let (kind, gaps) = if let Some(directory) = &args.out {
         let emitted = runi_emit::rust(&pipelines);
         emitted_crate::write(directory, &emitted.files)?;
-        shell.message(&format!("wrote the crate `{}`; its README.md says how to build and run it", directory.display()));
+        shell.status(Tone::Good, "Wrote", &format!("the crate `{}`; its README.md says how to build and run it", directory.display()));
         ("crate", emitted.gaps)
     } else {
         let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) { &Postgres } else { &DuckDb };

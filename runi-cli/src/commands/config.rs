@@ -106,7 +106,11 @@ impl ConfigCommand {
                 let (scenario, name) = args.parts();
                 let request = RemoveOverrideRequest { workspace, environment, name, scenario };
                 cluster.call(async |client| client.remove_override(request.clone()).await)?;
-                shell.status(Tone::Good, "Ended", &format!("the next runs get `{}` as the workspace declares it", args.name));
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!("the override; the next runs get `{}` as the workspace declares it", args.name),
+                );
             }
         }
         Ok(Exit::Ok)

@@ -4,7 +4,7 @@ use crate::cli::Global;
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::cost::{money, to_focus, to_text};
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::{Args, Subcommand, ValueEnum};
 use runi_api::json;
 use runi_api::v1::get_cost_request::Level;
@@ -14,7 +14,7 @@ use runi_model::scalar::Date;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Days are in UTC. Memory counts as it was reserved, and attempts that have failed count, too.\n\nExamples:\n  runi cost\n  runi cost --herd finance --by dataset\n  runi cost --from 2026-01-01 --to 2026-01-31 --format focus"
+    after_help = "Days are in UTC. Memory counts as it was reserved, and attempts that have failed count, too.\n\nExamples:\n  runi cost\n  runi cost --herd finance --by dataset\n  runi cost --from 2026-01-01 --until 2026-01-31 --format focus"
 )]
 pub(crate) struct CostArgs {
     #[command(subcommand)]
@@ -26,11 +26,11 @@ pub(crate) struct CostArgs {
     #[arg(long, value_enum, default_value_t = By::Scenario, value_name = "LEVEL")]
     by: By,
     /// First day (default: the first of the month)
-    #[arg(long, value_name = "DAY", value_parser = day)]
+    #[arg(long, value_name = "DATE", value_parser = day)]
     from: Option<String>,
     /// Last day (default: today)
-    #[arg(long, value_name = "DAY", value_parser = day)]
-    to: Option<String>,
+    #[arg(long, value_name = "DATE", value_parser = day)]
+    until: Option<String>,
     /// Output format; `focus` is CSV in the format FOCUS 1.0, with lines for each day
     #[arg(long, value_enum, default_value_t = Format::Human, value_name = "FORMAT")]
     format: Format,
@@ -75,12 +75,12 @@ struct PricesArgs {
     #[arg(long, value_name = "PRICE", default_value = "0")]
     written: f64,
     /// First day on which they count; they replace all later prices (default: today)
-    #[arg(long, value_name = "DAY", value_parser = day)]
+    #[arg(long, value_name = "DATE", value_parser = day)]
     from: Option<String>,
 }
 
 fn day(text: &str) -> Result<String, &'static str> {
-    text.parse::<Date>().map(|day| day.to_string()).map_err(|_| "expected a day such as `2026-01-05`")
+    text.parse::<Date>().map(|day| day.to_string()).map_err(|_| "expected a date such as `2026-01-05`")
 }
 
 const SET_PRICES: &str = "an administrator sets them with `runi cost set-prices --currency EUR --cpu 0.04 --memory 0.005`";
@@ -103,7 +103,7 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
         herd: args.herd.clone().unwrap_or_default(),
         environment: global.env.clone().unwrap_or_default(),
         from: args.from.clone().unwrap_or_default(),
-        to: args.to.clone().unwrap_or_default(),
+        to: args.until.clone().unwrap_or_default(),
         by: by.into(),
         daily: args.format == Format::Focus,
     };
@@ -121,30 +121,27 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
 
 fn print(report: &CostReport, by: Level, shell: &Shell) {
     if report.lines.is_empty() {
-        shell.status(Tone::Note, "Empty", "no run has ended in this period, or you may not see its cost");
+        shell.note("no run has ended in this period, or you may not see its cost");
     } else {
         shell.print(&to_text(report, by));
     }
-    shell.status(Tone::Note, "Period", &format!("{} to {}", report.from, report.to));
+    shell.note(&format!("the period is {} to {}", report.from, report.to));
     let first = report.prices.iter().rposition(|prices| prices.from <= report.from).unwrap_or_default();
     report.prices.iter().skip(first).filter(|prices| prices.from <= report.to).for_each(|prices| print_prices(prices, shell));
     if report.prices.is_empty() {
-        shell.status(Tone::Warn, "No prices", &format!("nothing costs anything, so budgets have no effect; {SET_PRICES}"));
+        shell.warn(&format!("the cluster has no prices, so budgets have no effect; {SET_PRICES}"));
         return;
     }
     for Budget { herd, month, spent, warn, stop } in &report.budgets {
         let limits = [("runs stop", *stop), ("the cluster warns", *warn)].into_iter().filter(|(_, limit)| *limit > 0.0);
-        let tone = if limits.clone().any(|(_, limit)| *spent >= limit) { Tone::Warn } else { Tone::Note };
+        let is_reached = limits.clone().any(|(_, limit)| *spent >= limit);
         let limits: Vec<String> = limits.map(|(effect, limit)| format!("{effect} at {limit}")).collect();
-        shell.status(
-            tone,
-            "Budget",
-            &format!("`{herd}` has spent {} {} in {month}; {}", money(*spent), report.currency, limits.join(", and ")),
-        );
+        let text = format!("`{herd}` has spent {} {} in {month}; {}", money(*spent), report.currency, limits.join(", and "));
+        if is_reached { shell.warn(&text) } else { shell.note(&text) }
     }
 }
 
 fn print_prices(Prices { from, currency, cpu, memory, read, written }: &Prices, shell: &Shell) {
     let prices = format!("{cpu} for an hour of CPU, {memory} for a GB-hour, {read} for a GB read, {written} for a GB written");
-    shell.status(Tone::Note, "Prices", &format!("from {from} on, in {currency}: {prices}"));
+    shell.note(&format!("the prices from {from} on, in {currency}: {prices}"));
 }

@@ -3,7 +3,7 @@
 use super::contract;
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
 use runi_engine::decrypt::Decryption;
@@ -59,7 +59,7 @@ pub(crate) fn exec(args: &DecryptArgs, global: &Global, shell: &Shell) -> Result
     };
     let mut rows = Decryption::open(&workspace::connectors(&workspace, &root), &spec, contract, &keys).map_err(explain)?;
     for drift in rows.drift() {
-        shell.status(Tone::Warn, "Drift", &drift.to_string());
+        shell.warn(&drift.to_string());
     }
     while let Some(lines) = rows.next_lines().map_err(explain)? {
         match &mut file {

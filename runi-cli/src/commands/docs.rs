@@ -52,7 +52,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
         let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
         let _ = Command::new(opener).arg(&start).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     }
-    shell.status(Tone::Good, "Ready", "open this file in a browser, or search here with `runi docs WORDS`");
+    shell.status(Tone::Good, "Wrote", "the documentation; open this file in a browser, or search here with `runi docs WORDS`");
     shell.print(&start.display().to_string());
     Ok(Exit::Ok)
 }

@@ -129,15 +129,15 @@ pub(super) fn work(erasure: &Erasure, site: &Site<'_>, done: &mut JobReport) -> 
         let log = if site.job.is_some() { "the audit log" } else { "`.runi/erasures.jsonl`" };
         shell.status(Tone::Good, "Erased", &format!("{removed}; {log} has the record {}", report.id));
     } else if report.places.iter().any(|place| place.kind != PlaceKind::Source && place.found.own() > 0) {
-        shell.status(Tone::Note, "Next", "add `--yes` to remove these rows for good");
+        shell.help("add `--yes` to remove these rows for good");
     }
     if report.not_reached.is_empty() && report.places.iter().all(|place| place.found == Found::default()) {
-        shell.status(Tone::Warn, "Not found", "no place has this value; unless the person was erased before, check how it is spelled");
+        shell.warn("no place has this value; unless the person was erased before, check how it is spelled");
     }
     if report.is_complete() {
         return Ok(Exit::Ok);
     }
-    shell.status(Tone::Warn, "Incomplete", "something about the person may remain");
+    shell.warn("the erasure is incomplete: something about the person may remain");
     Ok(Exit::Problems)
 }
 

@@ -63,8 +63,8 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
     if report.damaged > 0 {
         shell.status(
             Tone::Bad,
-            "Changed",
-            &format!("somebody has changed {} of the audit log", plural(u64::from(report.damaged), "record")),
+            "Failed",
+            &format!("to verify the audit log: somebody has changed {}", plural(u64::from(report.damaged), "record")),
         );
         return Ok(Exit::Differences);
     }

@@ -38,7 +38,7 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
             return Err(CommandError::usage(format!("`{}` is neither a .contract nor a .dsl file", path.display())));
         };
         let Ok(text) = String::from_utf8(bytes) else {
-            shell.status(Tone::Warn, "Skipped", &format!("{} is not UTF-8", path.display()));
+            shell.status(Tone::Warn, "Skipped", &format!("{}: it is not UTF-8", path.display()));
             continue;
         };
         let formatted = syntax::fmt::format(&text, kind);
@@ -54,7 +54,7 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
         }
     }
     if args.check && changed > 0 {
-        shell.status(Tone::Bad, "Unformatted", &format!("{changed} of {} files; run `runi fmt` to format them", paths.len()));
+        shell.status(Tone::Bad, "Found", &format!("{changed} of {} files unformatted; run `runi fmt` to format them", paths.len()));
         return Ok(Exit::Differences);
     }
     Ok(Exit::Ok)

@@ -56,7 +56,7 @@ pub(crate) fn exec(
             }
             outcome.log_error.iter().chain(&outcome.error).for_each(|error| _ = shell.error(&error.into()));
             if let Some(wait) = wait {
-                shell.status(Tone::Warn, "Retry", &format!("`{}` in {}", outcome.record.slug, Duration { ms: wait.as_millis() as u64 }));
+                shell.status(Tone::Warn, "Retrying", &format!("`{}` in {}", outcome.record.slug, Duration { ms: wait.as_millis() as u64 }));
             }
         }
         let exits = streams.into_iter().filter_map(|stream| stream.join().map_or(Some(Exit::Problems), |blame| blame.map(Exit::from)));

@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::Args;
 use runi_api::v1::{self as api, AddedMachine};
 use runi_cluster::Growth;
@@ -62,9 +62,9 @@ pub(super) fn print(growth: &api::Growth, shell: &Shell) {
     if !growth.machines.is_empty() {
         let row = |machine: &AddedMachine| vec![machine.name.clone(), machine.phase().as_str_name().to_lowercase()];
         shell.print("");
-        shell.print(&table(&["added", "phase"], &[], &growth.machines.iter().map(row).collect::<Vec<_>>()));
+        shell.print(&table(&["added", "state"], &[], &growth.machines.iter().map(row).collect::<Vec<_>>()));
     }
     if !growth.problem.is_empty() {
-        shell.status(Tone::Warn, "Growing", &format!("the cluster {}", growth.problem));
+        shell.warn(&format!("the cluster {}", growth.problem));
     }
 }

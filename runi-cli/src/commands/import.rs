@@ -17,7 +17,7 @@ pub(crate) enum ImportCommand {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`--var` sets a variable of the dbt project. The exit code is 1 if a model or a test was not imported.\n\nExamples:\n  runi import dbt jaffle_shop --to shop\n  runi import dbt jaffle_shop --dialect snowflake --dry-run --format json"
+    after_help = "`--var` sets a variable of the dbt project. The exit code is 1 if a model or a test was not imported.\n\nExamples:\n  runi import dbt jaffle_shop --out shop\n  runi import dbt jaffle_shop --dialect snowflake --dry-run --format json"
 )]
 pub(crate) struct DbtArgs {
     /// Directory with `dbt_project.yml`
@@ -25,7 +25,7 @@ pub(crate) struct DbtArgs {
     project: PathBuf,
     /// Directory of the new workspace
     #[arg(long, value_name = "DIR", default_value = ".")]
-    to: PathBuf,
+    out: PathBuf,
     /// SQL of the project [default: from its `profiles.yml`]
     #[arg(long, value_name = "NAME")]
     #[arg(value_parser = PossibleValuesParser::new(Dialect::ALL.map(Dialect::name)).try_map(|name| Dialect::named(&name).ok_or("unknown dialect")))]
@@ -39,7 +39,7 @@ pub(crate) struct DbtArgs {
 }
 
 pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (project, target) = (global.directory().join(&args.project), global.directory().join(&args.to));
+    let (project, target) = (global.directory().join(&args.project), global.directory().join(&args.out));
     if !project.join(dbt::PROJECT_FILE).is_file() {
         return Err(CommandError::usage(format!("`{}` does not contain `{}`", args.project.display(), dbt::PROJECT_FILE))
             .hint("name the directory in which you run `dbt build`"));
@@ -66,7 +66,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
     let rest = format!("{missing} not imported, {} changed, {} ignored", count(Effect::Changed), count(Effect::Ignored));
     shell.status(if missing == 0 { Tone::Good } else { Tone::Warn }, "Imported", &format!("{}; {rest}", import.summary()));
     if writes {
-        created(&args.to, import.files.len(), &["check", "run"], shell);
+        created(&args.out, import.files.len(), &["check", "run"], shell);
     }
     Ok(if missing == 0 && !import.imported.is_empty() { Exit::Ok } else { Exit::Problems })
 }

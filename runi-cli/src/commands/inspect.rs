@@ -46,11 +46,7 @@ pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result
         }
         shell.status(Tone::Note, "Compared", &summary(&diff));
         if !diff.differs() && !artifact.runs_like(&other) {
-            shell.status(
-                Tone::Warn,
-                "Not the same",
-                "other files or compiled scenarios differ; another version of Runi may have built one of them",
-            );
+            shell.warn("other files or compiled scenarios differ; another version of Runi may have built one of them");
             return Ok(Exit::Differences);
         }
         return Ok(if diff.differs() { Exit::Differences } else { Exit::Ok });

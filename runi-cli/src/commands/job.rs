@@ -102,7 +102,7 @@ pub(super) fn start(request: StartJobRequest, args: &ClusterArgs, global: &Globa
             continue;
         }
         if run.attempt > 1 && !run.job().is_preview() {
-            shell.status(Tone::Warn, "Repeated", "an earlier attempt was lost; what it has done stays, and the report does not count it");
+            shell.warn("an earlier attempt was lost; what it has done stays, and the report does not count it");
         }
         return output.ok_or_else(|| {
             let message = format!("the run {id} has ended without a report: {}", run.reason);

@@ -3,7 +3,7 @@
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
 use runi_diff::impact::ImpactIndex;
@@ -79,9 +79,7 @@ fn impact(name: &str, pipelines: &[Pipeline], format: LineageFormat, shell: &She
     let hits = index.uses_of(None, name).or_else(qualified).ok_or_else(|| unknown_column(name, pipelines))?;
     match format {
         LineageFormat::Json => shell.print_json(&hits)?,
-        LineageFormat::Human if hits.is_empty() => {
-            shell.status(Tone::Note, "Unused", &format!("no scenario of this workspace uses `{name}`"))
-        }
+        LineageFormat::Human if hits.is_empty() => shell.note(&format!("no scenario of this workspace uses `{name}`")),
         LineageFormat::Human => shell.print(&lineage::impact(&hits)),
         LineageFormat::Dot | LineageFormat::Mermaid => {
             return Err(

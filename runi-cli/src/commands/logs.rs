@@ -45,7 +45,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
     if run.job().is_some() {
         match cluster.call(async |client| client.get_job(GetRunRequest { id: id.clone() }).await)?.output {
             Some(output) => _ = super::job::print(&output, shell),
-            None => shell.message("The job has no report. The cluster keeps one for an hour after the end."),
+            None => shell.note("the job has no report; the cluster keeps one for an hour after the end"),
         }
         return Ok(Exit::Ok);
     }

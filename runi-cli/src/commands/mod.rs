@@ -2,7 +2,6 @@
 
 mod add;
 mod agent;
-mod annotate;
 mod apply;
 mod approve;
 mod audit;
@@ -41,6 +40,7 @@ mod login;
 mod logs;
 mod lsp;
 mod pack;
+mod pause;
 mod plan;
 mod plugin;
 mod privacy;
@@ -54,7 +54,6 @@ mod rollback;
 mod run;
 mod runs;
 mod sbom;
-mod schedules;
 mod search;
 mod secret;
 mod secure;
@@ -143,7 +142,7 @@ pub(crate) enum Command {
     /// List the versions of a Delta table, and compact, clean up or restore it
     #[command(subcommand)]
     Table(table::TableCommand),
-    /// Let mended records from the quarantine go through their scenario again
+    /// Let corrected records from the quarantine go through their scenario again
     Replay(replay::ReplayArgs),
     /// Show the changes between two versions, what they break, and who is affected
     Diff(diff::DiffArgs),
@@ -202,7 +201,7 @@ pub(crate) enum Command {
     /// Store, list and remove secrets of the cluster
     #[command(subcommand)]
     Secret(secret::SecretCommand),
-    /// List the scenarios of the cluster
+    /// List the scenarios of the cluster, or their schedules
     Ps(ps::PsArgs),
     /// Print what a run of the cluster has printed
     Logs(logs::LogsArgs),
@@ -212,24 +211,20 @@ pub(crate) enum Command {
     Trigger(trigger::TriggerArgs),
     /// Stop a run of the cluster
     Cancel(cancel::CancelArgs),
-    /// List when scenarios of the cluster run by themselves, and which are late
-    Schedules(schedules::SchedulesArgs),
     /// Let schedules start no more runs, and stop streams
     #[command(
         after_help = "The runs of a schedule go on if they have started, and `runi trigger` still works for them.\n\nExamples:\n  runi pause clean-orders\n  runi pause --env prod"
     )]
-    Pause(schedules::PauseArgs),
+    Pause(pause::PauseArgs),
     /// Let paused schedules and streams go on
     #[command(
         after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi resume clean-orders"
     )]
-    Resume(schedules::PauseArgs),
+    Resume(pause::PauseArgs),
     /// Show datasets, runs and lineage in a browser
     Dashboard(dashboard::DashboardArgs),
-    /// List the datasets that the scenarios of the cluster write
+    /// List, describe and annotate the datasets of the cluster
     Catalog(catalog::CatalogArgs),
-    /// Add a note to a dataset of the cluster, or remove one
-    Annotate(annotate::AnnotateArgs),
     /// Show what the runs of the cluster have used, and what this costs
     Cost(cost::CostArgs),
     /// Run a cluster on this machine
@@ -300,15 +295,13 @@ impl Command {
             Self::Config(command) => command.exec(global, shell),
             Self::Evidence(args) => evidence::exec(args, shell),
             Self::Ps(args) => ps::exec(args, global, shell),
-            Self::Annotate(args) => annotate::exec(args, global, shell),
             Self::Dashboard(args) => dashboard::exec(args, global, shell),
             Self::Docs(args) => docs::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
             Self::Cost(args) => cost::exec(args, global, shell),
             Self::Trigger(args) => trigger::exec(args, global, shell),
-            Self::Schedules(args) => schedules::exec(args, global, shell),
-            Self::Pause(args) => schedules::pause(args, false, global, shell),
-            Self::Resume(args) => schedules::pause(args, true, global, shell),
+            Self::Pause(args) => pause::exec(args, false, global, shell),
+            Self::Resume(args) => pause::exec(args, true, global, shell),
             Self::Cancel(args) => cancel::exec(args, global, shell),
             Self::Logs(args) => logs::exec(args, global, shell),
             Self::Why(args) => why::exec(args, global, shell),

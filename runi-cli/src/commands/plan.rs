@@ -46,7 +46,7 @@ pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Ex
     if let Some(out) = &args.out {
         let path = global.directory().join(out);
         runi_state::write_file(&path, &plan.encode_to_vec()).map_err(CommandError::io("write", &path))?;
-        shell.status(Tone::Note, "Next", &format!("`runi apply {}`", out.display()));
+        shell.help(&format!("run `runi apply {}`", out.display()));
     }
     Ok(Exit::Ok)
 }
@@ -84,7 +84,7 @@ pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: 
         match test_and_sign(&artifact, &Signer::Key(key), global, shell)? {
             Ok(passed) => shell.status(Tone::Good, "Signed", &format!("{}; {} passed", artifact::name(&artifact), plural(passed, "test"))),
             Err(exit) => {
-                shell.status(Tone::Bad, "Stopped", "the cluster runs what it ran before");
+                shell.status(Tone::Bad, "Stopped", "before the change; the cluster runs what it ran before");
                 return Ok(Err(exit));
             }
         }

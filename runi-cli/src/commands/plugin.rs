@@ -94,7 +94,7 @@ impl PluginCommand {
             Language::Python => format!("pip install pyarrow && export {ALLOW_PLUGINS}={name}"),
             Language::Rust => format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh"),
         };
-        shell.status(Tone::Note, "Next", &format!("{first} && runi test"));
+        shell.help(&format!("run `{first} && runi test`"));
         Ok(Exit::Ok)
     }
 }

@@ -89,9 +89,9 @@ pub(super) fn exec(args: &PromoteArgs, global: &Global, shell: &Shell) -> Result
         }
     }
     match (promotions.is_empty(), args.yes) {
-        (true, _) => shell.status(Tone::Good, "Unchanged", &format!("`{}` has no outputs that `{to}` lacks", place.environment)),
+        (true, _) => shell.note(&format!("`{}` has no outputs that `{to}` lacks", place.environment)),
         (false, true) => shell.status(Tone::Good, "Published", &format!("the outputs of `{}` in `{to}`", place.environment)),
-        (false, false) => shell.status(Tone::Note, "Help", &format!("`--yes` publishes these outputs in `{to}`")),
+        (false, false) => shell.help(&format!("`--yes` publishes these outputs in `{to}`")),
     }
     if is_json {
         let planned: Vec<&RunRecord> = promotions.iter().map(|promotion| promotion.run).collect();

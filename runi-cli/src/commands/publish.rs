@@ -28,7 +28,7 @@ pub(crate) struct PublishArgs {
     pub to: Option<String>,
     /// Earlier artifact whose changes decide the version (default: the newest earlier one in the registry)
     #[arg(long, value_name = "ARTIFACT")]
-    pub since: Option<Reference>,
+    pub against: Option<Reference>,
     /// Make all checks, and print what would be copied
     #[arg(long)]
     pub dry_run: bool,
@@ -61,8 +61,8 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     // All reasons at once: who has to change the version also has to sign again.
     let trust = artifact::trust(None, global)?;
     let verification = verify(&artifact, &trust);
-    let previous = match &args.since {
-        Some(since) => baseline::named(&in_directory(since, global), &artifact, &trust).map(Some),
+    let previous = match &args.against {
+        Some(earlier) => baseline::named(&in_directory(earlier, global), &artifact, &trust).map(Some),
         None => baseline::open(&Reference { place: target.clone(), which: Which::Newest }, &artifact, &trust),
     };
     let objection = match previous {
@@ -84,7 +84,7 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     let word = if let Some(published) = twin(&target, &artifact, version, &trust)? {
         // The commit is a part of an artifact, and may only have changed the documentation.
         let text = format!("the files of {version} have not changed since it was published from another commit: {}", name(&published));
-        shell.status(Tone::Note, "The same", &text);
+        shell.note(&text);
         "Unchanged"
     } else if args.dry_run {
         missing = target.missing(&artifact)?;
@@ -98,7 +98,7 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     if !args.dry_run
         && let Err(error) = registry.list(&artifact)
     {
-        shell.status(Tone::Warn, "Not listed", &format!("`runi search` will not find it: {error}"));
+        shell.warn(&format!("`runi search` will not find the artifact: {error}"));
     }
     if args.format == DataFormat::Json {
         let mut result = describe(&artifact, &target);

@@ -23,19 +23,19 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export mended.jsonl && runi replay clean-orders --from mended.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
+    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export corrected.jsonl && runi replay clean-orders --from corrected.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
 )]
 pub(crate) struct ReplayArgs {
     /// Scenario whose quarantine has the records
     #[arg(value_name = "SCENARIO")]
     pub scenario: String,
-    /// Write the records to a new file, in which you can mend them
+    /// Write the records to a new file, in which you can correct them
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "unchanged"])]
     pub export: Option<PathBuf>,
     /// Replay the records of a file that `--export` has written
     #[arg(long, value_name = "FILE", conflicts_with = "unchanged")]
     pub from: Option<PathBuf>,
-    /// Replay all records as they are, after a contract or a step was mended
+    /// Replay all records as they are, after a contract or a step was corrected
     #[arg(long)]
     pub unchanged: bool,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(crate) struct ReplayArgs {
 /// How many records are listed for people.
 const SHOWN: usize = 20;
 
-/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when somebody mends them.
+/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when somebody corrects them.
 const PAGE: usize = MAX_JOB / 3;
 
 pub(super) fn exec(args: &ReplayArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -56,7 +56,7 @@ pub(super) fn exec(args: &ReplayArgs, global: &Global, shell: &Shell) -> Result<
     let path = global.directory().join(&file);
     let (action, records) = match (&args.export, &args.from) {
         (Some(_), _) => (Action::Export, String::new()),
-        (None, Some(_)) => (Action::Mended, std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?),
+        (None, Some(_)) => (Action::Corrected, std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?),
         (None, None) => (if args.unchanged { Action::Unchanged } else { Action::List }, String::new()),
     };
     let request = api::Replay { scenario: args.scenario.clone(), action: action.into(), file: file.display().to_string(), records };
@@ -88,7 +88,7 @@ pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport)
         let refusal = CommandError::problems(format!("a part of the quarantine of `{}` is out of reach", pipeline.slug));
         return Err(job.not_reached.iter().fold(refusal, |refusal, why| refusal.hint(why.clone())));
     }
-    let options = super::erase::options(&workspace, &pipelines, matches!(action, Action::Mended | Action::Unchanged), site)?;
+    let options = super::erase::options(&workspace, &pipelines, matches!(action, Action::Corrected | Action::Unchanged), site)?;
     let replay = Replay::open(pipeline, &options)?;
     let (slug, place) = (&pipeline.slug, site.job.map(|_| job::place(&workspace)));
     let command = place.as_ref().map_or_else(|| format!("runi replay {slug}"), |place| format!("runi replay {slug} --cluster {place}"));
@@ -97,10 +97,10 @@ pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport)
     let cells = match (action, refusal) {
         (Action::List, refusal) => {
             list(&shown(&replay, site)?, site.is_json, shell)?;
-            shell.status(Tone::Note, "Waiting", &plural(replay.waiting.len() as u64, "record"));
+            shell.status(Tone::Note, "Found", &format!("{} in the quarantine", plural(replay.waiting.len() as u64, "record")));
             if !replay.waiting.is_empty() {
-                let export = format!("`{command} --export mended.jsonl` writes them to a file that you can edit");
-                shell.status(Tone::Note, "Next", &refusal.map_or(export, |refusal| refusal.hints.join("; ")));
+                let export = format!("`{command} --export corrected.jsonl` writes them to a file that you can edit");
+                shell.help(&refusal.map_or(export, |refusal| refusal.hints.join("; ")));
             }
             return Ok(Exit::Ok);
         }
@@ -113,10 +113,10 @@ pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport)
                 None => export(&lines, &site.global.directory().join(&request.file))?,
             }
             shell.status(Tone::Good, "Exported", &plural(records.len() as u64, "record"));
-            shell.status(Tone::Note, "Next", &format!("mend each `record`, and run `{command} --from {}`", request.file));
+            shell.help(&format!("correct each `record`, and run `{command} --from {}`", request.file));
             return Ok(Exit::Ok);
         }
-        (Action::Mended, None) => mended(request, &replay)?,
+        (Action::Corrected, None) => corrected(request, &replay)?,
         (Action::Unchanged, None) => replay.waiting.iter().map(|record| (record.id.clone(), record.record.clone())).collect(),
     };
     let before = cells.len() - replay.waiting.iter().filter(|record| cells.contains_key(&record.id)).count();
@@ -144,7 +144,7 @@ fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
     );
     let command = place.map_or_else(|| format!("runi run {slug}"), |place| format!("runi trigger {slug} {place}"));
     CommandError::problems(format!("`{slug}` cannot replay records: {why}"))
-        .hint(format!("mend the source or the contract, and run `{command}{again}`"))
+        .hint(format!("correct the source or the contract, and run `{command}{again}`"))
 }
 
 /// The records that wait. A cluster shows no sensitive cells, and only as many records as one replay can take.
@@ -157,7 +157,7 @@ fn shown<'r>(replay: &'r Replay<'_>, site: &Site<'_>) -> Result<Cow<'r, [Waiting
         size += serde_json::to_string(&record)?.len();
         if size > PAGE && !shown.is_empty() {
             let left = plural((replay.waiting.len() - shown.len()) as u64, "record");
-            site.shell.status(Tone::Warn, "Left out", &format!("{left}; they follow when the first ones are replayed"));
+            site.shell.status(Tone::Warn, "Skipped", &format!("{left}; they follow when the first ones are replayed"));
             break;
         }
         shown.push(record);
@@ -194,7 +194,7 @@ fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
 }
 
 /// The cells of the records in a file, by their IDs.
-fn mended(api::Replay { file, records, .. }: &api::Replay, replay: &Replay<'_>) -> Result<HashMap<String, JsonRecord>, CommandError> {
+fn corrected(api::Replay { file, records, .. }: &api::Replay, replay: &Replay<'_>) -> Result<HashMap<String, JsonRecord>, CommandError> {
     let object = |text: &str| json_records(text).ok()?.into_iter().next();
     let mut found = HashMap::new();
     for (at, line) in records.trim_start_matches('\u{feff}').lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {

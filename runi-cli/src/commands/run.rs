@@ -97,7 +97,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     let artifact = match &args.artifact {
         Some(reference) => match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
             Ok(artifact) => {
-                shell.status(Tone::Note, "Artifact", &artifact::name(&artifact));
+                shell.status(Tone::Note, "Using", &format!("the artifact {}", artifact::name(&artifact)));
                 Some(artifact)
             }
             Err(exit) => return Ok(exit),
@@ -134,7 +134,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         None => args.scenarios.clone(),
     };
     if args.changed.is_some() && selectors.is_empty() {
-        shell.status(Tone::Good, "Unchanged", "no scenario has changed");
+        shell.note("no scenario has changed");
         if is_json {
             shell.print_json(&json!({ "runs": [], "not_run": [], "quarantined": [] }))?;
         }
@@ -198,23 +198,23 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
             exports.waits();
             shell.status(
                 Tone::Warn,
-                "Retry",
+                "Retrying",
                 &format!("`{}` in {}", pipeline.slug, runi_model::scalar::Duration { ms: wait.as_millis() as u64 }),
             );
         }
         Event::NotRun(scenario) => {
             not_run += 1;
             if not_run <= NOT_RUN_SHOWN {
-                shell.status(Tone::Warn, "Not run", &reason(scenario));
+                shell.status(Tone::Warn, "Skipped", &reason(scenario));
             }
         }
     })?;
     exports.end();
     if not_run > NOT_RUN_SHOWN {
-        shell.status(Tone::Warn, "Not run", &format!("and {} more", not_run - NOT_RUN_SHOWN));
+        shell.status(Tone::Warn, "Skipped", &format!("{} more", not_run - NOT_RUN_SHOWN));
     }
     if summary.not_run.iter().any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. })) {
-        shell.status(Tone::Note, "Help", "`--keep-going` runs scenarios that do not depend on a failed one");
+        shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
     }
     if args.again.is_some() && summary.blame().is_none() {
         offer_readers(&workspace, &selected.pipelines, &args.intervals, shell);
@@ -278,7 +278,7 @@ fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shel
         exports.not_started(pipeline);
         for alert in send_not_started(pipeline, &reasons, root) {
             if let Some(error) = alert.error {
-                shell.status(Tone::Warn, "Alert", &format!("could not be sent to `{}`: {error}", alert.target));
+                shell.warn(&format!("the alert could not be sent to `{}`: {error}", alert.target));
             }
         }
     }
@@ -319,7 +319,7 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
     }
     for unfinished in &swept.publishes.unfinished {
         // The scenarios that use these outputs report this as their error.
-        shell.status(Tone::Warn, "Unfinished", &format!("an earlier run has not published all of its outputs: {}", unfinished.message));
+        shell.warn(&format!("an earlier run has not published all of its outputs: {}", unfinished.message));
     }
     for (slug, output) in &swept.publishes.refused {
         if let Some(message) = output.reason.message() {

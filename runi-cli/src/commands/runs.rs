@@ -17,6 +17,7 @@ use runi_lang::workspace::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::{Interval, IntervalUnit, gaps};
 use runi_model::record::{RunRecord, RunStatus};
+use runi_model::text::quoted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
@@ -59,7 +60,7 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
     let LogContents { mut records, unreadable } = log.read()?;
     if unreadable > 0 {
         let lines = plural(unreadable as u64, "line");
-        shell.status(Tone::Warn, "Unreadable", &format!("{lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"));
+        shell.warn(&format!("cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"));
     }
     if let Some(wanted) = &args.scenario {
         let known: BTreeSet<String> = records.iter().map(|record| record.slug.clone()).collect();
@@ -75,14 +76,14 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
                 spans.retain(|span| records.iter().any(|record| record.slug == span.scenario));
                 print_gaps(&spans, shell);
             }
-            Err(error) => shell.status(Tone::Warn, "Unknown", &format!("whether intervals are missing: {}", error.message)),
+            Err(error) => shell.warn(&format!("cannot tell whether intervals are missing: {}", error.message)),
         }
     }
     records.reverse();
     records.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&records)?,
-        DataFormat::Human if records.is_empty() => shell.status(Tone::Note, "Empty", "the log has no runs"),
+        DataFormat::Human if records.is_empty() => shell.note("the log has no runs"),
         DataFormat::Human => shell.print(&list(&records)),
     }
     Ok(Exit::Ok)
@@ -94,7 +95,7 @@ fn list_cluster(args: &RunsArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let runs = Cluster::connect()?.call(async |client| client.list_runs(request.clone()).await)?.runs;
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&runs))?,
-        DataFormat::Human if runs.is_empty() => shell.status(Tone::Note, "Empty", "the cluster has no such runs"),
+        DataFormat::Human if runs.is_empty() => shell.note("the cluster has no such runs"),
         DataFormat::Human => shell.print(&render::cluster::runs(&runs)),
     }
     Ok(Exit::Ok)
@@ -103,7 +104,7 @@ fn list_cluster(args: &RunsArgs, shell: &Shell) -> Result<Exit, CommandError> {
 fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
     let problems = log.verify()?;
     if problems.is_empty() {
-        shell.status(Tone::Good, "Verified", "the hash chain of the log is intact");
+        shell.status(Tone::Good, "Verified", "the hash chain of the log");
         return Ok(Exit::Ok);
     }
     for problem in &problems {
@@ -115,7 +116,7 @@ fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
 fn unknown_scenario(wanted: &str, known: &BTreeSet<String>) -> CommandError {
     let hint = match nearest(wanted, known.iter().map(String::as_str)) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("the log has runs of {}", known.iter().map(|slug| format!("`{slug}`")).collect::<Vec<_>>().join(", ")),
+        None => format!("the log has runs of {}", quoted(known.iter())),
     };
     CommandError::usage(format!("the log has no run of `{wanted}`")).hint(hint)
 }
@@ -155,11 +156,7 @@ fn print_gaps(spans: &[Span], shell: &Shell) {
     for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
         let (Some(Span { scenario, first, .. }), Some(Span { last, .. })) = (gaps.first(), gaps.last()) else { continue };
         let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
-        shell.status(
-            Tone::Warn,
-            "Missing",
-            &format!("`{scenario}`: {}; `runi run {scenario} --start {first} --end {last}` runs them", all.join(", ")),
-        );
+        shell.warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` runs them", all.join(", ")));
     }
 }
 
@@ -175,9 +172,9 @@ fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exi
     };
     match args.format {
         DataFormat::Json => shell.print_json(&spans)?,
-        DataFormat::Human if spans.is_empty() => shell.status(Tone::Note, "Empty", "no output has an interval yet"),
+        DataFormat::Human if spans.is_empty() => shell.note("no output has an interval yet"),
         DataFormat::Human => {
-            shell.print(&table(&["scenario", "intervals", "status", "code"], &[false; 4], &spans.iter().map(row).collect::<Vec<_>>()));
+            shell.print(&table(&["scenario", "intervals", "state", "code"], &[false; 4], &spans.iter().map(row).collect::<Vec<_>>()));
             print_gaps(&spans, shell);
         }
     }
@@ -201,7 +198,7 @@ fn list(records: &[RunRecord]) -> String {
         })
         .collect();
     table(
-        &["run", "started", "scenario", "status", "read", "quarantined", "written", "took"],
+        &["run", "started", "scenario", "state", "read", "quarantined", "written", "took"],
         &[false, false, false, false, true, true, true, true],
         &rows,
     )

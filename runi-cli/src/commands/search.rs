@@ -67,7 +67,7 @@ pub(super) fn exec(args: &SearchArgs, global: &Global, shell: &Shell) -> Result<
         return Ok(Exit::Ok);
     }
     if found.is_empty() {
-        shell.status(Tone::Note, "Empty", "nothing was found");
+        shell.note("nothing was found");
         return Ok(Exit::Ok);
     }
     let row = |found: &Found| {

@@ -48,7 +48,7 @@ pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<
     if let Some(advisories) = &advisories {
         let newest = advisories.newest(today()).map_or_else(|| "none".to_owned(), |date| date.to_string());
         let count = plural(advisories.count() as u64, "advisory").replace("advisorys", "advisories");
-        shell.status(Tone::Note, "Database", &format!("{count}, the newest of {newest} ({})", advisories.digest()));
+        shell.status(Tone::Note, "Using", &format!("{count}, the newest of {newest} ({})", advisories.digest()));
     }
     let mut exceptions = Exceptions::default();
     for path in &args.vex {

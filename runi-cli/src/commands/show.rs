@@ -6,7 +6,7 @@ use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::intervals::{IntervalArgs, without_interval};
 use crate::render::text::data_table;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
 use runi_engine::run::RunOptions;
@@ -67,7 +67,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let during = intervals.and_then(|intervals| Some(pipeline.during(*intervals.first()?)));
     let pipeline = during.as_ref().unwrap_or(pipeline);
     if let Some(interval) = pipeline.during.as_ref().filter(|_| args.start.is_none()) {
-        shell.status(Tone::Note, "Interval", &format!("{interval}; `--start` chooses another one"));
+        shell.note(&format!("the interval is {interval}; `--start` chooses another one"));
     }
     let reader = match pipeline.sinks.get(at).filter(|_| args.output) {
         // A herd may allow a quarantine without masks.
@@ -114,7 +114,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let cells: Vec<Vec<String>> = rows.rows.iter().map(|row| row.iter().map(text).collect()).collect();
     shell.print(&data_table(&header, &is_number, &cells));
     if Some(rows.rows.len()) == limit {
-        shell.status(Tone::Note, "Limited", &format!("to {} rows; `--limit` shows more", args.limit));
+        shell.note(&format!("only {} rows are shown; `--limit` shows more", args.limit));
     }
     Ok(Exit::Ok)
 }

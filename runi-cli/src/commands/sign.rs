@@ -28,7 +28,7 @@ pub(crate) struct SignArgs {
     pub artifact: Option<Reference>,
     /// Also sign what has changed since this earlier artifact (default: the newest earlier one in the directory of `[publish]`)
     #[arg(long, value_name = "ARTIFACT")]
-    pub since: Option<Reference>,
+    pub against: Option<Reference>,
     /// Name of your key, or of the identity of this workflow (default: the only one that the workspace trusts)
     #[arg(long, value_name = "NAME")]
     pub key: Option<String>,
@@ -50,8 +50,8 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     };
     // A missing artifact should be known before the tests run, too.
     let trust = artifact::trust(None, global)?;
-    let before = match &args.since {
-        Some(since) => Some(baseline::named(&in_directory(since, global), &artifact, &trust)?),
+    let before = match &args.against {
+        Some(earlier) => Some(baseline::named(&in_directory(earlier, global), &artifact, &trust)?),
         None => published_before(&artifact, &trust, global, shell)?,
     };
     let changes = before.map(|before| changes(&before, &artifact)).transpose()?;
@@ -69,7 +69,9 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     let count = plural(passed, "test");
     if artifact.has_uncommitted_files() || artifact.revision().is_none() {
-        shell.status(Tone::Warn, "Not committed", "`runi verify` and `runi publish` refuse it, unless `[policy]` allows this");
+        shell.warn(
+            "the workspace has changes that are not committed; `runi verify` and `runi publish` refuse it, unless `[policy]` allows this",
+        );
     }
     shell.status(Tone::Good, "Signed", &format!("{} with the key `{key_name}`; {count} passed", name(&artifact)));
     Ok(Exit::Ok)
@@ -84,7 +86,7 @@ pub(super) fn test_and_sign(artifact: &Artifact, key: &Signer, global: &Global, 
     let (passed, failed): (Vec<&TestResult>, Vec<&TestResult>) = results.iter().partition(|result| result.is_ok());
     if !failed.is_empty() {
         failed.iter().for_each(|result| shell.print(&result.to_text()));
-        shell.status(Tone::Bad, "Not signed", &format!("{} failed", plural(failed.len() as u64, "test")));
+        shell.status(Tone::Bad, "Stopped", &format!("without a signature: {} failed", plural(failed.len() as u64, "test")));
         return Ok(Err(Exit::Problems));
     }
     let tests = TestResults {
@@ -129,7 +131,7 @@ fn published_before(artifact: &Artifact, trust: &Trust, global: &Global, shell: 
     let place = registry.relative_to(&workspace::root(global)?).join(&slug(artifact.name()));
     // A bad registry must not prevent new signatures, because they may be what repairs it. `runi publish` refuses it.
     Ok(baseline::open(&Reference { place, which: Which::Newest }, artifact, trust).unwrap_or_else(|error| {
-        shell.status(Tone::Warn, "Not compared", &format!("{}; `--since` names another version", error.message));
+        shell.warn(&format!("the changes are not signed: {}; `--against` names another version", error.message));
         None
     }))
 }

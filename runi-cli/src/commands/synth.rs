@@ -136,21 +136,17 @@ fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &R
 
     shell.status(Tone::Good, "Wrote", &format!("{} to {}", plural(args.rows, "row"), args.out));
     for (target, rows) in generator.targets() {
-        shell.status(Tone::Good, "Joins", &format!("`{target}` with `--seed {}` and at least {}", args.seed, plural(rows, "row")));
+        shell.note(&format!("the rows join `{target}` with `--seed {}` and at least {}", args.seed, plural(rows, "row")));
     }
     for target in generator.unlearned_targets() {
         let text = format!("references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them");
-        shell.status(Tone::Warn, "Sensitive", &text);
+        shell.warn(&text);
     }
     if let Some(Violations { expected, unbroken, lacks_rows, .. }) = &violations {
         if *lacks_rows {
-            shell.status(
-                Tone::Warn,
-                "Unbroken",
-                &format!("there are too few rows to try all rules; use more `--rows` for {}", unbroken.join(", ")),
-            );
+            shell.warn(&format!("there are too few rows to try all rules; use more `--rows` for {}", unbroken.join(", ")));
         } else if !unbroken.is_empty() {
-            shell.status(Tone::Warn, "Unbroken", &format!("no row breaks only {}", unbroken.join(", or only ")));
+            shell.warn(&format!("no row breaks only {}", unbroken.join(", or only ")));
         }
         shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
     }

@@ -183,52 +183,44 @@ fn change(args: &TaskArgs, task: Task<'_>, global: &Global, shell: &Shell) -> Re
         return Ok(Exit::Ok);
     }
     let is_empty = change.is_empty();
-    let (tone, word) = if is_empty {
-        (Tone::Note, "Unchanged")
-    } else if args.yes {
-        (Tone::Good, "Done")
-    } else {
-        (Tone::Note, "Would")
-    };
-    shell.status(tone, word, &describe(&args.table, task, &change, args.yes));
+    match describe(&args.table, task, &change) {
+        (_, text) if is_empty => shell.note(&text),
+        ([_, done], text) if args.yes => shell.status(Tone::Good, done, &text),
+        ([planned, _], text) => shell.status(Tone::Note, planned, &text),
+    }
     if let Some(first) = change.undone_runs.first() {
         let runs = plural(change.undone_runs.len() as u64, "run");
         let help = format!("the rows of {runs} are not in the table any more; `runi runs {first}` shows the first one");
-        shell.status(Tone::Warn, "Undone", &help);
+        shell.warn(&help);
     }
     if !is_empty && !args.yes {
-        shell.status(Tone::Note, "Next", "add `--yes` to do it");
+        shell.help("add `--yes` to do it");
     }
     Ok(Exit::Ok)
 }
 
-/// A phrase that starts with a verb, or a sentence if there is nothing to do.
-fn describe(path: &str, task: Task<'_>, change: &TableChange, is_done: bool) -> String {
+/// The status words before and after a task, and their object. If there is nothing to do, the text is a sentence.
+fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str; 2], String) {
     let size = change.bytes_removed.map(|size| format!(" ({})", bytes(size))).unwrap_or_default();
-    let files = plural(change.files_removed, "file");
+    let (files, added) = (plural(change.files_removed, "file"), plural(change.files_added, "file"));
     let is_empty = change.is_empty();
-    match task {
+    let words = match task {
+        Task::Compact => ["Would combine", "Combined"],
+        Task::Widen(_) => ["Would widen", "Widened"],
+        Task::Vacuum(_) => ["Would delete", "Deleted"],
+        Task::Restore(_) => ["Would restore", "Restored"],
+    };
+    let text = match task {
         Task::Compact if is_empty => format!("`{path}` has no small files to combine, and no deleted rows"),
         Task::Widen(contract) if is_empty => format!("no column of `{path}` has a wider type in `{}`", contract.name),
         Task::Vacuum(_) if is_empty => format!("`{path}` has no files that only old versions need"),
         Task::Restore(version) if is_empty => format!("`{path}` has the same files as version {version}"),
-        Task::Compact => {
-            let verb = if is_done { "combined" } else { "combine" };
-            format!("{verb} {files} of `{path}`{size} into {}", number(change.files_added))
-        }
+        Task::Compact => format!("{files} of `{path}`{size} into {}", number(change.files_added)),
         Task::Widen(contract) => {
-            let (gives, writes) = if is_done { ("gave", "wrote") } else { ("give", "write") };
-            let columns = quoted_list(&change.widened);
-            format!("{gives} {columns} of `{path}` the wider types of `{}`, and {writes} {files}{size} again", contract.name)
+            format!("{} of `{path}` to the types of `{}`, in {files}{size}", quoted_list(&change.widened), contract.name)
         }
-        Task::Vacuum(_) => {
-            let verb = if is_done { "deleted" } else { "delete" };
-            format!("{verb} {files} of old versions of `{path}`{size}")
-        }
-        Task::Restore(version) => {
-            let verb = if is_done { "went back" } else { "go back" };
-            let added = plural(change.files_added, "file");
-            format!("{verb} from version {} of `{path}` to version {version}: removes {files} and restores {added}", change.version)
-        }
-    }
+        Task::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
+        Task::Restore(version) => format!("version {version} of `{path}` in place of version {}: {files} out, {added} in", change.version),
+    };
+    (words, text)
 }

@@ -89,14 +89,14 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             login(&server, shell).await;
         }
         if server.is_new() {
-            shell.status(Tone::Note, "New", "this machine has founded a cluster; to join another one, use `--join`");
+            shell.status(Tone::Note, "Founded", "a cluster on this machine; to join another one, use `--join`");
         }
         shell.status(Tone::Good, "Ready", &format!("`{}` at https://{}", server.name(), server.address()));
-        shell.status(Tone::Note, "State", &directory.display().to_string());
+        shell.status(Tone::Note, "Using", &format!("`{}` for the state", directory.display()));
         let agent = machine.start(server.identity(), &server.members(), &directory, data, shell)?;
         server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
         if server.is_founder() {
-            shell.status(Tone::Note, "Next", "`runi apply` in a workspace, in another terminal");
+            shell.help("run `runi apply` in a workspace, in another terminal");
         }
         tokio::select! {
             served = serve(agent, &directory, shell) => served?,
@@ -126,9 +126,9 @@ fn builder(agent: Arc<Agent>) -> Build {
 async fn report_disk(server: &Server, shell: &Shell) {
     let mut is_full = server.is_full();
     while is_full.wait_for(|is_full| *is_full).await.is_ok() {
-        shell.status(Tone::Warn, "Disk full", "this member stores no changes until more than 100 MB are free");
+        shell.warn("the disk is full; this member stores no changes until more than 100 MB are free");
         if is_full.wait_for(|is_full| !is_full).await.is_ok() {
-            shell.status(Tone::Good, "Disk", "this member stores changes again");
+            shell.note("this member stores changes again");
         }
     }
 }
@@ -137,7 +137,7 @@ async fn report_disk(server: &Server, shell: &Shell) {
 /// only reported.
 async fn login(server: &Server, shell: &Shell) {
     if let Err(error) = try_login(server, shell).await {
-        shell.status(Tone::Warn, "No login", &format!("{}; the next `runi up` tries again", error.message));
+        shell.warn(&format!("you are not logged in: {}; the next `runi up` tries again", error.message));
     }
 }
 
@@ -155,8 +155,8 @@ async fn check_login(server: &Server, shell: &Shell) {
         && server.refuses(token).await
     {
         match new_login(server, shell).await {
-            Ok(()) => shell.status(Tone::Note, "Credentials", "yours were not valid any more, and are replaced"),
-            Err(error) => shell.status(Tone::Warn, "No login", &format!("{}; the next `runi up` tries again", error.message)),
+            Ok(()) => shell.status(Tone::Note, "Replaced", "your credentials, which were not valid any more"),
+            Err(error) => shell.warn(&format!("you are not logged in: {}; the next `runi up` tries again", error.message)),
         }
     }
     std::future::pending().await

@@ -47,7 +47,7 @@ pub(super) fn exec(args: &UpdateArgs, global: &Global, shell: &Shell) -> Result<
             return Err(CommandError::usage(format!("the package `{name}` is on another machine")).hint("run this without `--offline`"));
         }
         if args.locked && locked.is_none_or(|locked| locked.source != source.to_string()) {
-            shell.status(Tone::Bad, "Not locked", &format!("`{name}`; run `runi update {name}`"));
+            shell.status(Tone::Bad, "Refused", &format!("`{name}`: it is not in `Runi.lock`; run `runi update {name}`"));
             exit = Exit::Differences;
             continue;
         }
@@ -57,7 +57,7 @@ pub(super) fn exec(args: &UpdateArgs, global: &Global, shell: &Shell) -> Result<
         let is_locked =
             |locked: &LockedPackage| *locked == LockedPackage { signed: locked.signed && fetched.locked.signed, ..fetched.locked.clone() };
         if args.locked && !locked.is_some_and(is_locked) {
-            shell.status(Tone::Bad, "Changed", &format!("`{name}`: its revision has other contents than `Runi.lock` says"));
+            shell.status(Tone::Bad, "Refused", &format!("`{name}`: its revision has other contents than `Runi.lock` says"));
             exit = Exit::Differences;
             continue;
         }

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::{state, time, usage};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::Args;
 use runi_api::json;
 use runi_api::v1::ExplainRunRequest;
@@ -45,10 +45,10 @@ pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exi
             shell.print(&format!("{indent}and {}", plural((decision.agents.len() - AGENTS) as u64, "other agent")));
         }
         if decision.outcome != event.message {
-            shell.status(Tone::Warn, "Differs", &format!("with the same input, this version of Runi decides: {}", decision.outcome));
+            shell.warn(&format!("with the same input, this version of Runi decides: {}", decision.outcome));
         }
     }
-    run.usage.iter().filter_map(usage).for_each(|used| shell.status(Tone::Note, "Used", &used));
-    shell.status(Tone::Note, "State", &format!("`{}` {}", run.scenario, state(&run)));
+    run.usage.iter().filter_map(usage).for_each(|used| shell.note(&used));
+    shell.note(&format!("the state of `{}` is {}", run.scenario, state(&run)));
     Ok(Exit::Ok)
 }

@@ -4,7 +4,7 @@ use super::text::{bytes, duration, number, plural, table};
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{Dataset, DatasetDetails, Demand, Following, Plan, Run, RunSummary, Scenario, SliceUsage, Usage};
+use runi_api::v1::{Dataset, DatasetDetails, Demand, Following, Plan, Run, RunSummary, Scenario, Schedule, SliceUsage, Usage};
 use std::time::{Duration, SystemTime};
 
 /// Such as `running`.
@@ -69,6 +69,21 @@ pub(crate) fn scenarios(scenarios: &[Scenario]) -> String {
     };
     let rows: Vec<Vec<String>> = scenarios.iter().map(row).collect();
     table(&["workspace", "env", "scenario", "herd", "state", "since", "why"], &[], &rows)
+}
+
+pub(crate) fn schedules(schedules: &[Schedule]) -> String {
+    let row = |schedule: &Schedule| {
+        let Schedule { workspace, environment, scenario, rule, next, last, paused_by, late_seconds, reason, .. } = schedule.clone();
+        let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+        let late = if late_seconds == 0 { String::new() } else { runi_model::text::age(late_seconds) };
+        let (next, why) = match paused_by.is_empty() {
+            true => (time(next), reason.lines().next().unwrap_or_default().to_owned()),
+            false => (String::new(), format!("paused by {paused_by}")),
+        };
+        vec![workspace, environment, scenario, rule, or_dash(time(last)), or_dash(next), or_dash(late), why]
+    };
+    let rows: Vec<Vec<String>> = schedules.iter().map(row).collect();
+    table(&["workspace", "env", "scenario", "schedule", "last", "next", "late", "why"], &[], &rows)
 }
 
 pub(crate) fn datasets(datasets: &[Dataset]) -> String {
@@ -154,7 +169,7 @@ pub(crate) fn print_state(run: &Run, shell: &Shell) {
     let (tone, word) = match run.state() {
         State::Succeeded => (Tone::Good, "Succeeded"),
         State::Cancelled => (Tone::Warn, "Cancelled"),
-        State::Skipped => (Tone::Warn, "Not run"),
+        State::Skipped => (Tone::Warn, "Skipped"),
         State::Waiting => (Tone::Note, "Waiting"),
         State::Running if run.following.is_some() => (Tone::Good, "Following"),
         _ => (Tone::Bad, "Failed"),

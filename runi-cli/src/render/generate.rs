@@ -35,13 +35,13 @@ pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
     for Outcome { name, path, source, state, diff, .. } in outcomes {
         match state {
             FileState::New => {
-                let text = format!("P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}");
-                shell.status(Tone::Bad, "Drift", &text);
+                let text = format!("drift P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}");
+                shell.status(Tone::Bad, "Found", &text);
             }
-            FileState::Same => shell.status(Tone::Good, "Same", &format!("{path} matches {source}")),
+            FileState::Same => shell.status(Tone::Good, "Checked", &format!("{path}: it matches {source}")),
             FileState::Changed => {
                 shell.print(diff);
-                shell.status(Tone::Bad, "Drift", &format!("P001: {path} does not match {source}"));
+                shell.status(Tone::Bad, "Found", &format!("drift P001: {path} does not match {source}"));
             }
         }
     }
@@ -74,11 +74,11 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
 pub(crate) fn print_remarks(sources: &[(String, Imported)], shell: &Shell) {
     for (source, imported) in sources {
         for note in &imported.notes {
-            shell.status(Tone::Note, "Note", &format!("{}: {}", note.at, note.message));
+            shell.note(&format!("{}: {}", note.at, note.message));
         }
         for loss in &imported.losses {
             let line = loss.line.map_or_else(String::new, |line| format!(":{line}"));
-            shell.status(Tone::Warn, "Lost", &format!("{source}{line}: {}: {}", loss.at, loss.message));
+            shell.warn(&format!("not imported: {source}{line}: {}: {}", loss.at, loss.message));
         }
     }
 }

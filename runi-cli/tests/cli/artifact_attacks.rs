@@ -23,7 +23,7 @@ fn a_signed_artifact_of_another_workspace_does_not_run() {
     run(1).stderr_has(&["E1103", "this is the artifact of `orders`, not of `billing`"]);
     // A policy for several workspaces has no name.
     production.replace("trusted.toml", "name = \"billing\"\n", "");
-    run(0).stderr_has(&["Artifact orders 1.0.0"]);
+    run(0).stderr_has(&["Using the artifact orders 1.0.0"]);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_key_with_the_same_name_in_another_workspace_is_another_key() {
     // `Runi.toml` has changed, but the artifact that is signed has not.
     colleague.runi(&other, &["sign", ".runi/artifact"]).exits(0);
     colleague.runi(&other, &["verify"]).exits(0).stdout_has(&["`alice`, `release`"]);
-    user.runi(&other, &["keys", "revoke", "release"]).exits(0).stderr_has(&["Still trusted", "release-until-"]);
+    user.runi(&other, &["keys", "revoke", "release"]).exits(0).stderr_has(&["still trusted", "release-until-"]);
 }
 
 #[test]

@@ -156,9 +156,9 @@ fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
     // Like `runi apply`, this tests the files of the artifact.
     user.runi(&space, &["sign"]).exits(0);
     space.replace(feature, &format!("{named}, "), "");
-    build(&space).stderr_has(&["Cannot test", "data/instruments.csv", named]);
+    build(&space).stderr_has(&["cannot be tested", "data/instruments.csv", named]);
     build(&space).stderr_has(&["Fresh"]);
-    assert!(!build(&Space::fixture("flights")).stderr.contains("Cannot test"));
+    assert!(!build(&Space::fixture("flights")).stderr.contains("cannot be tested"));
 }
 
 /// Changes each file of an artifact in turn.
@@ -266,7 +266,7 @@ fn failed_tests_and_uncommitted_files_are_not_published() {
     let space = workspace(&user);
     let registry = Space::empty();
     space.replace("golden/sizes.jsonl", "{", "{\"size\":\"none\"}\n{");
-    user.runi(&space, &["sign"]).exits(1).stderr_has(&["Not signed", "1 test failed"]);
+    user.runi(&space, &["sign"]).exits(1).stderr_has(&["without a signature", "1 test failed"]);
     user.runi(&space, &["publish", "--to", text(registry.root())]).exits(1).stderr_has(&["E1103", "nobody has signed it"]);
     git(space.root(), &["checkout", "golden"]);
     space.replace("features/orders.dsl", "Feature:", "# not committed\nFeature:");
@@ -303,7 +303,7 @@ fn a_published_version_never_changes() {
     space.write("NOTES.md", "new");
     space.commit("notes");
     user.runi(&space, &["sign"]).exits(0);
-    publish(0).stderr_has(&["The same", "Unchanged"]);
+    publish(0).stderr_has(&["have not changed since", "Unchanged"]);
     assert!(registry.contents("") == contents);
     change("@range(min=0)", "@range(min=0, max=1000000)", "1.0.0");
     publish(1).stderr_has(&["E1105", "1.0.0 was already published"]);

@@ -215,7 +215,7 @@ fn unreadable_versions_are_skipped() {
     space.write("contracts/row.contract", ROW.replace("1.0.0", "1.1.0").replace("  name  string", "  name  strng<"));
     space.commit("a mistake");
     space.write("contracts/row.contract", ROW.replace("1.0.0", "1.2.0").replace("  name  string\n", "  name  string\n  more  string\n"));
-    space.commit("mended");
+    space.commit("corrected");
     let versions = history(&space);
     assert_eq!((&versions[0]["version"], &versions[0]["bump"]), (&"1.2.0".into(), &"minor".into()), "compared with the last valid version");
     assert!(versions[1]["version"].is_null() && versions[1]["problem"].is_string(), "{:#}", versions[1]);
@@ -281,4 +281,21 @@ fn a_changelog_section_covers_one_version() {
     space.commit("more");
     let section = space.runi(&["changelog", "v2.0.0..HEAD", "--release", "2.1.0"]).exits(0).stdout;
     assert!(section.contains("`more` was added") && !section.contains("was removed"), "{section}");
+}
+
+#[test]
+fn bump_needs_contracts_that_compile_but_no_data() {
+    let space = Space::rows("id,name\n1,a\n").committed();
+    let wider = format!("{ROW}  more  string\n");
+    space.write("contracts/row.contract", format!("{wider}  other  nonsense\n"));
+    space.runi(&["contract", "bump"]).exits(1).stderr_has(&["nonsense", "no version was raised"]);
+    let reviewed = space.runi(&["ci"]).exits(1);
+    assert!(
+        reviewed.stderr.contains("nonsense") && !reviewed.stdout.contains("unknown type"),
+        "the error is printed once: {}",
+        reviewed.stdout
+    );
+    space.write("contracts/row.contract", wider);
+    std::fs::remove_dir_all(space.path("data")).unwrap();
+    space.runi(&["contract", "bump"]).exits(0).stderr_has(&["1.0.0 → 1.1.0"]);
 }

@@ -238,5 +238,5 @@ fn links_do_not_lead_outside() {
     assert_lines(&import(&space, &[], 1), &[("p/seeds/private.csv:1: not imported", "outside of the project")]);
     assert!(!space.exists("data/private.csv"));
     std::os::unix::fs::symlink(space.path("outside"), space.path("p/features")).unwrap();
-    space.runi(&["import", "dbt", "p", "--to", "p"]).exits(2).stderr_has(&["features"]);
+    space.runi(&["import", "dbt", "p", "--out", "p"]).exits(2).stderr_has(&["features"]);
 }

@@ -225,7 +225,7 @@ fn a_publish_that_cannot_be_completed_stops_only_the_scenarios_that_use_its_outp
     };
     scenario("other", "data/rows.csv");
     scenario("reader", "out/rows.csv");
-    space.runi(&["run", "other"]).exits(0).stderr_has(&["Unfinished"]);
+    space.runi(&["run", "other"]).exits(0).stderr_has(&["has not published all"]);
     for blocked in ["reader", "copy-rows"] {
         space.runi(&["run", blocked]).exits(4).stderr_has(&["E0812", "`many/095.csv`"]);
     }

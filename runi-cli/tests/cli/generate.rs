@@ -32,14 +32,14 @@ fn generated_contracts_pass_check_and_are_stable() {
     let space = workspace(&[("models.go", GO), ("models.rs", RUST), ("contracts/product.contract", PRODUCT)]);
     space.runi(&["contract", "gen", "models.go"]).exits(0).stderr_has(&[
         "Generated contracts/order.contract",
-        "Lost models.go:101",
+        "not imported: models.go:101",
         "it is a channel",
     ]);
     space.runi(&["contract", "import", "models.rs", "--type", "Order"]).exits(0).stderr_has(&["Generated contracts/shop_order.contract"]);
     space.runi(&["check"]).exits(0);
     space.runi(&["fmt", "--check"]).exits(0);
     for args in [&["contract", "gen", "models.go", "--check"][..], &["contract", "gen", "models.rs", "--type", "Order", "--check"]] {
-        space.runi(args).exits(0).stderr_has(&["Same contracts/"]);
+        space.runi(args).exits(0).stderr_has(&["Checked contracts/"]);
     }
     let before = space.contents("contracts");
     space.runi(&["contract", "gen", "models.go"]).exits(0).stderr_has(&["Unchanged contracts/order.contract"]);
@@ -64,7 +64,7 @@ fn manual_parts_are_kept_when_the_source_changes() {
     space
         .runi(&["contract", "gen", "order.go", "--check"])
         .exits(3)
-        .stderr_has(&["Drift P001: contracts/order.contract does not match order.go"])
+        .stderr_has(&["drift P001: contracts/order.contract does not match order.go"])
         .stdout_has(&["+  paid ", "@@"]);
     assert_eq!(space.text(path), before, "nothing is written without being asked for");
     space.runi(&["contract", "gen", "order.go", "--force"]).exits(0).stderr_has(&[
@@ -164,7 +164,7 @@ fn files_without_messages_are_skipped() {
     space.runi(&["contract", "gen", "kinds.proto"]).exits(1).stderr_has(&["E1001", "no message with fields"]);
     space.runi(&["contract", "gen", "text.proto", "kinds.proto"]).exits(0).stderr_has(&[
         "Generated contracts/text.contract",
-        "Lost kinds.proto: the file: the source has no message with fields",
+        "not imported: kinds.proto: the file: the source has no message with fields",
         "the file is skipped",
     ]);
     space.write("more.proto", "syntax = \"proto3\";\nenum Other { OTHER_UNSPECIFIED = 0; A = 1; }\n");

@@ -223,9 +223,9 @@ fn a_replay_keeps_strings_and_numbers_apart() {
     let space = events("value json; size int64", &[source, sink, r#"@sink(type=delta, path="out/bad", on=invalid, mode=append)"#]);
     space.write("in.jsonl", "{\"id\":1,\"value\":\"300\",\"size\":\"big\"}\n{\"id\":2,\"value\":300,\"size\":\"big\"}\n");
     space.runi(&["run"]).exits(0);
-    space.runi(&["replay", "load", "--export", "mended.jsonl"]).exits(0);
-    space.write("mended.jsonl", space.text("mended.jsonl").replace("\"size\":\"big\"", "\"size\":1"));
-    space.runi(&["replay", "load", "--from", "mended.jsonl"]).exits(0);
+    space.runi(&["replay", "load", "--export", "corrected.jsonl"]).exits(0);
+    space.write("corrected.jsonl", space.text("corrected.jsonl").replace("\"size\":\"big\"", "\"size\":1"));
+    space.runi(&["replay", "load", "--from", "corrected.jsonl"]).exits(0);
     let values: Vec<String> = space.table("out/events").iter().filter_map(|row| row["value"].clone()).collect();
     assert_eq!(values, ["\"300\"", "300"]);
 }

@@ -143,7 +143,7 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     assert_eq!(log_in(&old).0, 0);
     // Removing the provider removes only its own accounts.
     assert_eq!(log_in(&set("repository", "acme/accounts/acme/admin".into())).0, 0);
-    cluster.text(root, &["auth", "distrust", &provider.address]);
+    cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
     let left = cluster.text(root, &["auth", "list"]);
     assert!(left.contains("acme/admin") && !left.contains("accounts/"), "{left}");
 }
@@ -206,7 +206,7 @@ fn a_job_logs_in_by_itself_and_again() {
     let with_narrow = || cluster.command(root, &["ps"]).env("RUNI_CLUSTER", &narrow).output().unwrap().status.code();
     assert_eq!(with_narrow(), Some(0));
 
-    cluster.text(root, &["auth", "distrust", &provider.address]);
+    cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
     assert_eq!(run(true, &["ps"]).0, 4);
     assert_eq!(with_narrow(), Some(4));
 }

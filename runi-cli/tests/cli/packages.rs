@@ -169,7 +169,7 @@ fn an_artifact_is_a_package_too() {
     let (base, user) = (base(""), user());
     base.runi(&["build"]).exits(0);
     let artifact = base.path(".runi/artifact");
-    user.runi(&["add", "base", "--artifact", artifact.to_str().unwrap()]).exits(0).stderr_has(&["Not verified", "Added"]);
+    user.runi(&["add", "base", "--artifact", artifact.to_str().unwrap()]).exits(0).stderr_has(&["is not verified", "Added"]);
     user.runi(&["run"]).exits(0);
     assert!(user.text("Runi.lock").contains("revision = \"sha256:"));
     user.runi(&["secure"]).exits(0).stderr_has(&["W1208", "runi update base"]);

@@ -90,7 +90,7 @@ fn a_registry_on_the_network_can_be_searched() {
     let (registry, space, address) = signed(&user);
     // Somebody who may not write the catalog can publish nevertheless.
     registry.fail(|_, request| (request.starts_with("P") && request.contains("/catalog/")).then_some(Answer::Status(403)));
-    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Published", "Not listed"]);
+    user.runi(&space, &["publish", "--to", &address]).exits(0).stderr_has(&["Published", "will not find"]);
     // New signatures travel, too.
     user.runi(&space, &["sign", &format!("{address}/orders")]).exits(0);
     let search = |text: &str| user.runi(&space, &["search", text, "--in", &address, "--format", "json"]).exits(0).array();

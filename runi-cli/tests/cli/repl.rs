@@ -176,7 +176,7 @@ fn a_huge_table_shows_its_first_rows_and_a_signal_stops_a_query() {
     let lines = "huge = select a.n + b.n + c.n + d.n as n from numbers a, numbers b, numbers c, numbers d\nhuge\naggregate sum(n)\n";
     child.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
     let mut stderr = BufReader::new(child.stderr.take().unwrap()).lines();
-    assert!(stderr.next().unwrap().unwrap().contains("Limited"));
+    assert!(stderr.next().unwrap().unwrap().contains("shows only"));
     assert!(std::process::Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }

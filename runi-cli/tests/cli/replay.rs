@@ -47,12 +47,12 @@ fn waiting(space: &Space) -> Vec<Value> {
 fn mended_records_arrive_once_with_their_hidden_cells() {
     let space = shop(NEW_FILES);
     space.runi(&["run"]).exits(0);
-    space.runi(&["replay", "load", "--export", "mended.jsonl"]).exits(0);
-    assert!(!space.text("mended.jsonl").contains("x.org"));
-    space.runi(&["replay", "load", "--export", "mended.jsonl"]).exits(2);
-    space.replace("mended.jsonl", "\"amount\":\"two\"", "\"amount\":2");
-    space.replace("mended.jsonl", "\"amount\":\"300\"", "\"amount\":\"301\"");
-    let replay = ["replay", "load", "--from", "mended.jsonl"];
+    space.runi(&["replay", "load", "--export", "corrected.jsonl"]).exits(0);
+    assert!(!space.text("corrected.jsonl").contains("x.org"));
+    space.runi(&["replay", "load", "--export", "corrected.jsonl"]).exits(2);
+    space.replace("corrected.jsonl", "\"amount\":\"two\"", "\"amount\":2");
+    space.replace("corrected.jsonl", "\"amount\":\"300\"", "\"amount\":\"301\"");
+    let replay = ["replay", "load", "--from", "corrected.jsonl"];
     space.runi(&replay).exits(1).stdout_has(&["replay"]).stderr_has(&["has the key of another record", "could not be split into cells"]);
     assert_eq!(orders(&space), ["1 a@x.org 1", "2 b,\"b@x.org 2"]);
     space.runi(&["runs"]).exits(0).stdout_has(&["succeeded (replay)"]);

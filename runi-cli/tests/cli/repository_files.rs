@@ -255,3 +255,18 @@ fn documents_in_comments_exist() {
     }
     assert_none(&problems);
 }
+
+/// A status line says what happens. Sentences are for `warn`, `note` and `help`.
+#[test]
+fn status_words_are_verbs() {
+    const IRREGULAR: &[&str] = &["Built", "Found", "Fresh", "Kept", "Left", "Logged in", "Read", "Ready", "Set", "Withdrew", "Wrote"];
+    let mut problems = Vec::new();
+    for (name, text) in texts(&["rs"]).into_iter().filter(|(name, _)| name.starts_with("runi-cli/src")) {
+        for call in text.split(".status(").skip(1) {
+            let word = call.split(',').nth(1).and_then(|word| word.trim().strip_prefix('"')?.strip_suffix('"'));
+            let is_verb = |word: &&str| !word.contains(' ') && (word.ends_with("ed") || word.ends_with("ing")) || IRREGULAR.contains(word);
+            problems.extend(word.filter(|word| !is_verb(word)).map(|word| format!("{name}: `{word}` is not a verb")));
+        }
+    }
+    assert_none(&problems);
+}

@@ -22,11 +22,11 @@ fn failing(others: &[&str]) -> Space {
 fn dependents_of_a_failed_scenario_are_not_run() {
     let space = failing(&["other"]);
     let done = space.runi(&["run"]).exits(1);
-    let done = done.stderr_has(&["Not run `reader`: it depends on `copy-rows`, which failed", "Not run `other`: `copy-rows` failed first"]);
+    let done = done.stderr_has(&["Skipped `reader`: it depends on `copy-rows`, which failed", "Skipped `other`: `copy-rows` failed first"]);
     done.stderr_has(&["`--keep-going` runs scenarios that do not depend on a failed one"]);
     assert!(!space.exists("out/other-rows.csv"));
 
-    let done = space.runi(&["run", "--keep-going"]).exits(1).stderr_has(&["Not run `reader`"]);
+    let done = space.runi(&["run", "--keep-going"]).exits(1).stderr_has(&["Skipped `reader`"]);
     assert!(!done.stderr.contains("`other`") && !done.stderr.contains("--keep-going"), "{}", done.stderr);
     assert!(space.exists("out/other-rows.csv") && !space.exists("out/reader-rows.csv"));
     assert_eq!(space.text("out/rows.csv"), "id,name\n1,earlier\n");
@@ -35,8 +35,8 @@ fn dependents_of_a_failed_scenario_are_not_run() {
 #[test]
 fn many_scenarios_that_were_not_run_are_counted() {
     let names = ["d", "e", "f", "g", "h", "i", "j"];
-    let done = failing(&names).runi(&["run"]).exits(1).stderr_has(&["Not run and 3 more"]);
-    assert_eq!(done.stderr.matches("Not run").count(), 6, "{}", done.stderr);
+    let done = failing(&names).runi(&["run"]).exits(1).stderr_has(&["Skipped 3 more"]);
+    assert_eq!(done.stderr.matches("Skipped").count(), 6, "{}", done.stderr);
 }
 
 #[test]

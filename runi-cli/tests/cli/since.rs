@@ -177,7 +177,7 @@ fn an_earlier_day_that_is_merged_after_a_later_one_says_how_to_correct_it() {
     space.write("in/2026-01-01.csv", "id,at,amount\n1,,10\n");
     space.write("in/2026-01-02.csv", "id,at,amount\n1,,20\n");
     let run = |day: &str, more: &[&str]| space.runi(&[&["run", "--start", day, "--end", day], more].concat()).exits(0);
-    assert!(!run("2026-01-02", &[]).stderr.contains("Warning"));
+    assert!(!run("2026-01-02", &[]).stderr.contains("warning:"));
     run("2026-01-01", &[]).stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --again`"]);
     run("2026-01-02", &["--again"]);
     assert_eq!(space.text("out/list.csv"), "id,amount\n1,20\n");

@@ -217,5 +217,5 @@ fn a_json_schema_refuses_null_in_a_key() {
     assert_eq!((&schema["required"], &schema["properties"]["id"]["type"]), (&json!(["id", "shop", "price"]), &json!("integer")));
     space.write("sale.schema.json", schema.to_string().replace("\"Sale\"", "\"Again\""));
     let result = space.runi(&["contract", "gen", "sale.schema.json"]);
-    assert!(result.stderr.contains("Generated") && !result.stderr.contains("Lost"), "{}", result.stderr);
+    assert!(result.stderr.contains("Generated") && !result.stderr.contains("not imported"), "{}", result.stderr);
 }

@@ -178,7 +178,7 @@ fn unreadable_log_lines_are_reported() {
     space.runi(&["runs", "copy-row"]).exits(2).stderr_has(&["the log has no run of `copy-row`", "did you mean `copy-rows`?"]);
     let log = space.text(".runi/runs/log.jsonl");
     space.write(".runi/runs/log.jsonl", format!("{log}half a line\n{}", log.replace("\"run_id\"", "\"id\"")));
-    space.runi(&["runs"]).exits(0).stderr_has(&["Unreadable", "2 lines of `.runi/runs/log.jsonl`", "--verify"]).stdout_has(&["copy-rows"]);
+    space.runi(&["runs"]).exits(0).stderr_has(&["cannot read", "2 lines of `.runi/runs/log.jsonl`", "--verify"]).stdout_has(&["copy-rows"]);
 }
 
 #[test]

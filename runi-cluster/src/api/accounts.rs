@@ -5,7 +5,6 @@ use super::{Answer, caller};
 use crate::access::Caller;
 use crate::accounts::Account;
 use crate::audit::only;
-use crate::cluster::status;
 use crate::oidc::is_secure;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -69,9 +68,9 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::CheckAccessRequest { action, herd } = request.into_inner();
         let known = permissions(&action)?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let decisions = known.iter().map(|permission| self.0.decide(&caller, *permission, &herd));
-        let decision: Result<Vec<String>, String> = decisions.collect::<Result<_, _>>().map_err(status)?;
+        let decision: Result<Vec<String>, String> = decisions.collect::<Result<_, _>>()?;
         let decision = decision.map(|mut reasons| {
             reasons.dedup();
             reasons.join("\n")
@@ -90,14 +89,14 @@ impl ClusterService {
         check_signing_key(&signing_key)?;
         let days = if days == 0 { VALID_DAYS } else { days };
         let wanted = Account { groups, is_admin: admin, provider: String::new(), is_blocked: false };
-        let (account, token) = self.0.create_account(&name, wanted, days, signing_key, &by.name).await.map_err(status)?;
+        let (account, token) = self.0.create_account(&name, wanted, days, signing_key, &by.name).await?;
         Ok(Response::new(api::NewAccount { account: Some(account.described(&name)), token }))
     }
 
     pub(super) async fn accounts(&self, request: Request<api::ListAccountsRequest>) -> Answer<api::ListAccountsResponse> {
         self.administrator(&request, "list accounts").await?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        Ok(Response::new(api::ListAccountsResponse { accounts: self.0.accounts().map_err(status)? }))
+        self.0.barn.catch_up().await?;
+        Ok(Response::new(api::ListAccountsResponse { accounts: self.0.accounts()? }))
     }
 
     pub(super) async fn forget_account(&self, request: Request<api::RemoveAccountRequest>) -> Answer<api::Account> {
@@ -106,7 +105,7 @@ impl ClusterService {
         if name == by.name {
             return Err(Status::failed_precondition("you cannot remove your own account"));
         }
-        let removed = self.0.remove_account(&name, forget, &by.name).await.map_err(status)?;
+        let removed = self.0.remove_account(&name, forget, &by.name).await?;
         removed.map(Response::new).ok_or_else(|| Status::not_found(format!("there is no account `{name}`")))
     }
 
@@ -124,18 +123,18 @@ impl ClusterService {
     pub(super) async fn forget_provider(&self, request: Request<api::RemoveProviderRequest>) -> Answer<api::Provider> {
         let by = self.administrator(&request, "remove identity providers").await?;
         let issuer = request.into_inner().issuer;
-        let removed = self.0.remove_provider(&issuer, &by.name).await.map_err(status)?;
+        let removed = self.0.remove_provider(&issuer, &by.name).await?;
         removed.map(Response::new).ok_or_else(|| Status::not_found(format!("the cluster does not trust `{issuer}`")))
     }
 
     pub(super) async fn audit(&self, request: Request<api::ReadAuditRequest>) -> Answer<api::AuditReport> {
         let api::ReadAuditRequest { last, herd } = request.get_ref().clone();
         let herd = Some(herd.as_str()).filter(|herd| !herd.is_empty());
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let caller = caller(&request)?;
         match herd {
             Some(herd) => {
-                if let Err(reason) = self.0.decide(&caller, Permission::ReadAudit, herd).map_err(status)? {
+                if let Err(reason) = self.0.decide(&caller, Permission::ReadAudit, herd)? {
                     let action = format!("read the audit log of the herd `{herd}`");
                     return Err(self.0.refuse_for(only(herd), &caller.name, &action, reason).await);
                 }
@@ -146,12 +145,12 @@ impl ClusterService {
                 return Err(self.0.refuse(&caller.name, "read the audit log", reason).await);
             }
         }
-        Ok(Response::new(self.0.audit_report(herd, if last == 0 { RECORDS } else { last } as usize, None).map_err(status)?))
+        Ok(Response::new(self.0.audit_report(herd, if last == 0 { RECORDS } else { last } as usize, None)?))
     }
 
     pub(super) async fn copy_state(&self, request: Request<api::BackupRequest>) -> Answer<Parts> {
         let by = self.administrator(&request, "copy the state of the cluster").await?;
-        let parts = self.0.backup(&by.name).await.map_err(status)?;
+        let parts = self.0.backup(&by.name).await?;
         let cluster = self.0.clone();
         // The token may be revoked meanwhile.
         Ok(Response::new(parts.map(move |part| cluster.owner(&by.token).and(Ok(api::BackupPart { content: part? }))).boxed()))
@@ -163,13 +162,13 @@ impl ClusterService {
         if !only_agent && !herds.is_empty() {
             return Err(Status::invalid_argument("members have the secrets of all herds, so `herds` is only for agents"));
         }
-        let invitation = self.0.invite(only_agent, herds.into_iter().collect(), &by.name).await.map_err(status)?;
+        let invitation = self.0.invite(only_agent, herds.into_iter().collect(), &by.name).await?;
         Ok(Response::new(api::JoinToken { token: invitation.to_text() }))
     }
 
     pub(super) async fn end_invitations(&self, request: Request<api::RevokeJoinTokensRequest>) -> Answer<api::RevokeJoinTokensResponse> {
         let by = self.administrator(&request, "revoke invitations").await?;
-        self.0.end_invitations(&by.name).await.map_err(status)?;
+        self.0.end_invitations(&by.name).await?;
         Ok(Response::new(api::RevokeJoinTokensResponse {}))
     }
 

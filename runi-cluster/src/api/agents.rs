@@ -2,7 +2,7 @@
 
 use super::caller;
 use crate::barn::{Entry, Transaction};
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use crate::identity::Owner;
 use crate::metadata;
 use crate::records::{self, log_prefix};
@@ -41,9 +41,9 @@ impl AgentsService {
     /// The run of an attempt, if this agent runs it.
     async fn own_run(&self, attempt: Option<&Attempt>, agent: &str) -> Result<(Run, u64), Status> {
         // A new leader may not have the last changes yet.
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let attempt = attempt.ok_or_else(|| Status::invalid_argument("`attempt` is missing"))?;
-        let run = records::run(&self.0.barn, &attempt.run).map_err(status)?;
+        let run = records::run(&self.0.barn, &attempt.run)?;
         run.filter(|(run, _)| run.state() == State::Running && run.agent == agent && run.attempt == attempt.number)
             .ok_or_else(|| Status::failed_precondition("another agent runs it now, or it has ended"))
     }
@@ -56,23 +56,23 @@ impl api::agents_server::Agents for AgentsService {
     async fn attend(&self, request: Request<api::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let name = agent(&request)?;
         let cluster = &self.0;
-        cluster.barn.catch_up().await.map_err(status)?;
+        cluster.barn.catch_up().await?;
         let offer = request.into_inner();
         if offer.encoded_len() > MAX_OFFER {
             return Err(Status::invalid_argument("the agent has too many labels, taints or herds"));
         }
-        let herds = cluster.herds_of(&name, offer.herds).map_err(status)?;
+        let herds = cluster.herds_of(&name, offer.herds)?;
         let offer = api::AttendRequest { name: name.clone(), herds, ..offer };
         cluster.agents.disconnect(&name);
         let mut active: BTreeSet<(String, u32)> = offer.active.iter().map(|attempt| (attempt.run.clone(), attempt.number)).collect();
-        for (mut run, revision) in records::queue(&cluster.barn).map_err(status)? {
+        for (mut run, revision) in records::queue(&cluster.barn)? {
             if run.state() != State::Running || run.agent != name {
                 continue;
             }
             let attempt = (run.id.clone(), run.attempt);
             if !active.contains(&attempt) {
                 lose(&mut run, &format!("the agent `{name}` has started anew"));
-                cluster.save(&run, revision).await.map_err(status)?;
+                cluster.save(&run, revision).await?;
             } else if run.cancelled_by.is_empty() {
                 // What remains has to stop.
                 active.remove(&attempt);
@@ -94,12 +94,12 @@ impl api::agents_server::Agents for AgentsService {
         let name = agent(&request)?;
         let digest = request.into_inner().digest;
         // A new leader may not know the run yet, and a refusal lets it fail.
-        self.0.barn.catch_up().await.map_err(status)?;
-        let queue = records::queue(&self.0.barn).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let queue = records::queue(&self.0.barn)?;
         if !queue.iter().any(|(run, _)| run.agent == name && run.artifact == digest) {
             return Err(Status::permission_denied("the agent has no run of this artifact"));
         }
-        let archive = self.0.archive(&digest).map_err(status)?;
+        let archive = self.0.archive(&digest)?;
         let archive = archive.ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
         Ok(Response::new(api::UploadArtifactRequest { archive }))
     }
@@ -107,13 +107,13 @@ impl api::agents_server::Agents for AgentsService {
     async fn get_executor(&self, request: Request<api::GetExecutorRequest>) -> Result<Response<Run>, Status> {
         let name = agent(&request)?;
         let api::GetExecutorRequest { run, attempt, executor, asked_by } = request.into_inner();
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let is_asked = |run: &Run| {
             let owner = Owner { machine: Some(run.agent.clone()), serial: asked_by.clone(), ..Owner::default() };
             let is_here = run.executors.get(executor as usize).is_some_and(|executor| executor.agent == name);
             run.state() == State::Running && run.attempt == attempt && is_here && self.0.is_known(&owner)
         };
-        let run = records::run(&self.0.barn, &run).map_err(status)?.map(|(run, _)| run).filter(is_asked);
+        let run = records::run(&self.0.barn, &run)?.map(|(run, _)| run).filter(is_asked);
         run.map(Response::new).ok_or_else(|| Status::failed_precondition("the cluster has not placed such an executor on this agent"))
     }
 
@@ -125,13 +125,13 @@ impl api::agents_server::Agents for AgentsService {
             return Err(Status::invalid_argument(format!("a part of a log has at most {MAX_PART} bytes")));
         }
         let prefix = format!("{}{:04}/", log_prefix(&run.id), run.attempt);
-        let last = self.0.barn.list_back(&prefix, "", 1).map_err(status)?;
+        let last = self.0.barn.list_back(&prefix, "", 1)?;
         let end = |last: &Entry| Some(last.key.strip_prefix(&prefix)?.parse::<u64>().ok()? + last.value.len() as u64);
         // An agent that has not got an answer sends the same part again.
         let is_next = offset == last.first().and_then(end).unwrap_or_default();
         if is_next && offset + text.len() as u64 <= MAX_LOG {
             let key = format!("{prefix}{offset:012}");
-            self.0.barn.commit(Transaction::default().require(&key, 0).put(&key, text)).await.map_err(status)?;
+            self.0.barn.commit(Transaction::default().require(&key, 0).put(&key, text)).await?;
         }
         Ok(Response::new(api::Acknowledged {}))
     }
@@ -147,7 +147,7 @@ impl api::agents_server::Agents for AgentsService {
             if run.following.is_none() {
                 return Err(Status::invalid_argument("the run does not follow a stream"));
             }
-            if self.0.save_progress(run, revision, &progress).await.map_err(status)? {
+            if self.0.save_progress(run, revision, &progress).await? {
                 return Ok(Response::new(api::Acknowledged {}));
             }
         }
@@ -202,7 +202,7 @@ impl api::agents_server::Agents for AgentsService {
             } else {
                 change(&mut run, state, reason.clone());
             }
-            if self.0.save_work(&run, revision, work.clone(), output.as_ref()).await.map_err(status)? {
+            if self.0.save_work(&run, revision, work.clone(), output.as_ref()).await? {
                 attempt.iter().for_each(|attempt| self.0.agents.forget(&name, attempt));
                 if let Err(error) = metadata::remember_examples(&self.0.barn, &run, examples).await {
                     tracing::debug!(%error, "the examples of quarantined rows are not stored");

@@ -3,7 +3,6 @@
 use super::people::ClusterService;
 use super::{Answer, caller};
 use crate::approvals::Change;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use runi_api::v1::action::Kind;
 use runi_api::v1::{self as api, Plan};
@@ -49,7 +48,7 @@ impl ClusterService {
     pub(super) fn demanded(&self, plan: &Plan, known: Option<&Deployment>) -> Result<Vec<api::Demand>, Status> {
         let mut demands = Vec::new();
         for herd in effects(plan, known).into_iter().map(|(herd, _)| herd).collect::<BTreeSet<_>>() {
-            let required = self.0.herd(&herd).map_err(status)?.map_or(0, |stored| stored.herd.approvals);
+            let required = self.0.herd(&herd)?.map_or(0, |stored| stored.herd.approvals);
             demands.extend((required > 0).then(|| api::Demand { herd, required, approved_by: Vec::new() }));
         }
         Ok(demands)
@@ -57,14 +56,14 @@ impl ClusterService {
 
     pub(super) async fn proposals(&self, request: Request<api::ListProposalsRequest>) -> Answer<api::ListProposalsResponse> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        Ok(Response::new(api::ListProposalsResponse { proposals: self.0.proposals(&caller).map_err(status)? }))
+        self.0.barn.catch_up().await?;
+        Ok(Response::new(api::ListProposalsResponse { proposals: self.0.proposals(&caller)? }))
     }
 
     pub(super) async fn give_approval(&self, request: Request<api::ApproveRequest>) -> Answer<api::Proposal> {
         let caller = caller(&request)?;
         let api::ApproveRequest { id, undo } = request.into_inner();
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         Ok(Response::new(self.0.approve(&id, undo, &caller).await?))
     }
 }

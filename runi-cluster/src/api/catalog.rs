@@ -7,7 +7,6 @@ use crate::access::Caller;
 use crate::audit::{only, record_for};
 use crate::catalog;
 use crate::catalogs::Current;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::metadata;
 use crate::records::{deployment_key, from_json};
@@ -42,7 +41,7 @@ impl ClusterService {
         }
         // A list that lacks a workspace must not look complete.
         for (entry, error) in failed {
-            let Deployment { workspace, environment, scenarios, .. } = from_json(&entry).map_err(status)?;
+            let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
             for own in scenarios.values().map(|deployed| &deployed.herd).filter(|own| herd.is_empty() || **own == herd) {
                 if self.can(&caller, Permission::ReadCatalog, own)? {
                     let (reason, next) = (error.message(), "`runi catalog --herd HERD` lists a herd of another workspace");
@@ -66,7 +65,7 @@ impl ClusterService {
                     if datasets.len() == page_size(size) {
                         return Ok(Response::new(api::ListDatasetsResponse { datasets, next_page_token: last }));
                     }
-                    datasets.push(catalog::described(&self.0.barn, catalog, dataset).map_err(status)?);
+                    datasets.push(catalog::described(&self.0.barn, catalog, dataset)?);
                     last = format!("{key}/{name}/{sink}");
                 }
             }
@@ -76,7 +75,7 @@ impl ClusterService {
 
     /// The catalogs as they are now, with the results of all runs that have ended.
     async fn current(&self) -> Result<Current, Status> {
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         // A cluster that is full can still be read.
         if let Err(error) = self.0.credit_waiting().await {
             tracing::debug!(%error, "some results are not stored yet");
@@ -119,13 +118,13 @@ impl ClusterService {
         });
         let barn = &self.0.barn;
         Ok(Response::new(api::DatasetDetails {
-            dataset: Some(catalog::described(barn, catalog, dataset).map_err(status)?),
+            dataset: Some(catalog::described(barn, catalog, dataset)?),
             owner: dataset.owner().to_owned(),
             columns: columns.collect(),
             upstream: ids(&dataset.upstream),
             downstream: ids(&dataset.downstream),
-            versions: metadata::contracts(barn, &dataset.id).map_err(status)?,
-            annotations: metadata::annotations(barn, &dataset.id).map_err(status)?.0,
+            versions: metadata::contracts(barn, &dataset.id)?,
+            annotations: metadata::annotations(barn, &dataset.id)?.0,
         }))
     }
 
@@ -147,7 +146,7 @@ impl ClusterService {
         let (catalog, _, dataset) = self.known_dataset(&catalogs, &id, &caller)?;
         self.0.require(&caller, Permission::ReadRuns, &dataset.herd).await?;
         let size = page_size(size);
-        let mut runs = metadata::runs(&self.0.barn, catalog, dataset, &page_token, size + 1).map_err(status)?;
+        let mut runs = metadata::runs(&self.0.barn, catalog, dataset, &page_token, size + 1)?;
         let has_more = runs.len() > size;
         runs.truncate(size);
         let next_page_token = runs.last().filter(|_| has_more).map(|last| last.id.clone()).unwrap_or_default();
@@ -174,8 +173,8 @@ impl ClusterService {
         let action = format!("{} the annotation `{name}` of `{}`", if text.is_some() { "set" } else { "removed" }, dataset.place);
         loop {
             let (transaction, annotation) = metadata::annotate(&self.0.barn, id, name, text.clone(), &caller.name)?;
-            let transaction = record_for(only(&dataset.herd), transaction, &caller.name, &action).map_err(status)?;
-            if self.0.barn.commit(transaction).await.map_err(status)?.committed {
+            let transaction = record_for(only(&dataset.herd), transaction, &caller.name, &action)?;
+            if self.0.barn.commit(transaction).await?.committed {
                 return Ok(Response::new(annotation));
             }
         }

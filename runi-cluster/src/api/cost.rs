@@ -7,7 +7,7 @@ use crate::artifacts::blocking;
 use crate::audit::record;
 use crate::barn::{Barn, Transaction};
 use crate::budgets::budgets;
-use crate::cluster::{Cluster, encode, status};
+use crate::cluster::{Cluster, encode};
 use crate::cost::{Amounts, PRICES, PriceList, Prices, USED, Used, month_of, today};
 use crate::metrics::declared_herds;
 use crate::records::from_json;
@@ -49,14 +49,14 @@ fn lines(
     let mut after = format!("{USED}{}", request.from);
     let named = |is_named: bool, name: &str| if is_named { name.to_owned() } else { String::new() };
     let (has_scenarios, has_datasets) = (request.by() != Level::Herd, request.by() == Level::Dataset);
-    'days: while let entries @ [.., last] = barn.list(USED, &after, PAGE).map_err(status)?.0.as_slice() {
+    'days: while let entries @ [.., last] = barn.list(USED, &after, PAGE)?.0.as_slice() {
         after.clone_from(&last.key);
         for entry in entries {
             let day = entry.key.split('/').nth(1).unwrap_or_default();
             if day > request.to.as_str() {
                 break 'days;
             }
-            let Used { scenario, domain, datasets } = from_json(entry).map_err(status)?;
+            let Used { scenario, domain, datasets } = from_json(entry)?;
             if !is_wanted(&scenario) {
                 continue;
             }
@@ -96,19 +96,19 @@ fn lines(
 
 fn report(cluster: &Cluster, caller: &Caller, request: api::GetCostRequest) -> Result<api::CostReport, Status> {
     let barn = &cluster.barn;
-    let (declared, (prices, _)) = (declared_herds(barn).map_err(status)?, PriceList::read(barn).map_err(status)?);
+    let (declared, (prices, _)) = (declared_herds(barn)?, PriceList::read(barn)?);
     let mut known: BTreeMap<String, bool> = BTreeMap::new();
     let mut is_readable = |herd: &str| {
         let can =
             || (request.herd.is_empty() || request.herd == herd) && decide(caller, Permission::ReadCost, herd, declared.get(herd)).is_ok();
         *known.entry(herd.to_owned()).or_insert_with(can)
     };
-    let budgets = budgets(barn, declared.values().filter(|herd| is_readable(&herd.name))).map_err(status)?.into_values().collect();
+    let budgets = budgets(barn, declared.values().filter(|herd| is_readable(&herd.name)))?.into_values().collect();
     let is_wanted = |scenario: &Scenario| {
         (request.environment.is_empty() || request.environment == scenario.environment) && is_readable(&scenario.herd)
     };
     let lines = lines(barn, &request, &prices, is_wanted)?;
-    let cluster = cluster.issuer().map_err(status)?;
+    let cluster = cluster.issuer()?;
     Ok(api::CostReport {
         from: request.from,
         to: request.to,
@@ -129,7 +129,7 @@ impl ClusterService {
         if request.from > request.to {
             return Err(Status::invalid_argument(format!("the period begins on {}, but ends on {}", request.from, request.to)));
         }
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         if !request.herd.is_empty() {
             self.0.require(&caller, Permission::ReadCost, &request.herd).await?;
         }
@@ -148,8 +148,8 @@ impl ClusterService {
         if ![cpu, memory, read, written].iter().all(|price| price.is_sign_positive() && *price < MAX_PRICE) {
             return Err(Status::invalid_argument(format!("a price must be a number from 0 to {MAX_PRICE:e}")));
         }
-        self.0.barn.catch_up().await.map_err(status)?;
-        let (mut list, revision) = PriceList::read(&self.0.barn).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let (mut list, revision) = PriceList::read(&self.0.barn)?;
         list.since.retain(|first, _| *first < from);
         if let Some(first) = list.since.keys().next().filter(|_| list.currency != currency) {
             let message =
@@ -159,8 +159,8 @@ impl ClusterService {
         let action = format!("set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, written {written}");
         list.since.insert(from, Prices { cpu, memory, read, written });
         list.currency = currency;
-        let transaction = Transaction::default().require(PRICES, revision).put(PRICES, encode(&list).map_err(status)?);
-        match self.0.barn.commit(record(transaction, &caller.name, action).map_err(status)?).await.map_err(status)?.committed {
+        let transaction = Transaction::default().require(PRICES, revision).put(PRICES, encode(&list)?);
+        match self.0.barn.commit(record(transaction, &caller.name, action)?).await?.committed {
             true => Ok(Response::new(given)),
             false => Err(Status::aborted("somebody else has set prices at the same time; try again")),
         }

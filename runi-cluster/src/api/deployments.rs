@@ -9,7 +9,7 @@ use crate::approvals::{Consent, record_approved};
 use crate::artifacts::blocking;
 use crate::barn::{BarnError, Entry, Transaction};
 use crate::catalog;
-use crate::cluster::{encode, status};
+use crate::cluster::encode;
 use crate::deployment::{Declared, Deployed, Deployment, Fetched, Release};
 use crate::drift::{self, retired, undeclared_herds};
 use crate::metadata;
@@ -44,6 +44,10 @@ pub(super) fn or_default(environment: String) -> String {
     if environment.is_empty() { DEFAULT_ENVIRONMENT.to_owned() } else { environment }
 }
 
+pub(super) fn not_deployed(workspace: &str, environment: &str) -> Status {
+    Status::not_found(format!("the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"))
+}
+
 /// Why a plan is refused that was right a moment ago.
 pub(crate) const STALE: &str = "the cluster has changed since this plan was made; make a new one";
 
@@ -76,7 +80,7 @@ impl ClusterService {
 
     /// The actions for the scenarios of a deployment.
     fn scenario_plan(&self, wanted: &Deployment, known: Option<&Deployment>, revision: u64, keep_drift: bool) -> Result<api::Plan, Status> {
-        let drifted = if keep_drift { BTreeSet::new() } else { drift::drifted(&self.0.barn, wanted).map_err(status)? };
+        let drifted = if keep_drift { BTreeSet::new() } else { drift::drifted(&self.0.barn, wanted)? };
         Ok(api::Plan { keep_drift, ..wanted.plan(known, revision, &drifted) })
     }
 
@@ -93,7 +97,7 @@ impl ClusterService {
         if let Some(reason) = wanted.foreign_secret().or_else(|| declared.obstacle.clone()) {
             return Err(Status::failed_precondition(reason));
         }
-        let known = json::<Deployment>(&cluster.barn, &deployment_key(&wanted.workspace, environment)).map_err(status)?;
+        let known = json::<Deployment>(&cluster.barn, &deployment_key(&wanted.workspace, environment))?;
         let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
         let mut plan = self.scenario_plan(wanted, known.as_ref(), revision, keep_drift)?;
         let mut revisions = BTreeMap::new();
@@ -111,9 +115,9 @@ impl ClusterService {
 
     /// The plan for an artifact that runs already. `None` if something may have changed. This needs no look into the artifact, which can be large.
     fn unchanged(&self, artifact: &str, environment: &str, keep_drift: bool) -> Result<Option<(Deployment, api::Plan)>, Status> {
-        let (entries, _) = self.0.barn.list(records::DEPLOYMENTS, "", records::ALL).map_err(status)?;
+        let entries = self.0.barn.all(records::DEPLOYMENTS)?;
         let read = |entry: &Entry| Ok((from_json::<Deployment>(entry)?, entry.revision));
-        let deployments = entries.iter().map(read).collect::<Result<Vec<_>, BarnError>>().map_err(status)?;
+        let deployments = entries.iter().map(read).collect::<Result<Vec<_>, BarnError>>()?;
         let own = deployments.iter().find(|(known, _)| known.artifact == artifact && known.environment == environment);
         let Some((known, revision)) = own else { return Ok(None) };
         // All environments share the herds, and other artifacts may have changed them.
@@ -125,7 +129,7 @@ impl ClusterService {
 
     /// Refuses callers without any role.
     async fn require_any(&self, caller: &Caller, action: &str) -> Result<(), Status> {
-        if self.0.has_any_role(caller).map_err(status)? {
+        if self.0.has_any_role(caller)? {
             return Ok(());
         }
         Err(self.0.refuse(&caller.name, action, format!("`{}` has no role in any herd that can `read:runs`", caller.name)).await)
@@ -135,7 +139,7 @@ impl ClusterService {
     pub(super) async fn require_reader(&self, caller: &Caller, deployment: &Deployment) -> Result<(), Status> {
         let mut refusal = None;
         for herd in deployment.scenarios.values().map(|deployed| &deployed.herd).collect::<BTreeSet<_>>() {
-            match self.0.decide(caller, Permission::ReadRuns, herd).map_err(status)? {
+            match self.0.decide(caller, Permission::ReadRuns, herd)? {
                 Ok(_) => return Ok(()),
                 Err(reason) => refusal = Some(reason),
             }
@@ -150,7 +154,7 @@ impl ClusterService {
     fn herd_actions(&self, declared: &Declared, revisions: &mut BTreeMap<String, u64>) -> Result<Vec<Action>, Status> {
         let mut actions = Vec::new();
         for (name, herd) in &declared.herds {
-            let known = json::<StoredHerd>(&self.0.barn, &herd_key(name)).map_err(status)?;
+            let known = json::<StoredHerd>(&self.0.barn, &herd_key(name))?;
             revisions.insert(name.clone(), known.as_ref().map_or(0, |(_, revision)| *revision));
             let kind = match known.map(|(known, _)| known) {
                 None => Kind::Add,
@@ -163,7 +167,7 @@ impl ClusterService {
             };
             actions.push(Action { kind: kind.into(), scenario: String::new(), herd: name.clone() });
         }
-        for (herd, revision) in undeclared_herds(&self.0.barn, declared).map_err(status)? {
+        for (herd, revision) in undeclared_herds(&self.0.barn, declared)? {
             revisions.insert(herd.clone(), revision);
             actions.push(Action { kind: Kind::Remove.into(), scenario: String::new(), herd });
         }
@@ -175,7 +179,7 @@ impl ClusterService {
         self.require_any(&caller, "make plans").await?;
         let api::MakePlanRequest { artifact, environment, keep_drift } = request.into_inner();
         let environment = or_default(environment);
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         if let Some((deployment, plan)) = self.unchanged(&artifact, &environment, keep_drift)? {
             self.require_reader(&caller, &deployment).await?;
             return self.shown(plan, &deployment, &caller);
@@ -184,7 +188,7 @@ impl ClusterService {
         self.require_reader(&caller, &declared.deployment).await?;
         // Anybody can give a workspace the name of another one, and the plan lists what this one has.
         let key = deployment_key(&declared.deployment.workspace, &environment);
-        if let Some((stored, _)) = json::<Deployment>(&self.0.barn, &key).map_err(status)? {
+        if let Some((stored, _)) = json::<Deployment>(&self.0.barn, &key)? {
             self.require_reader(&caller, &stored).await?;
         }
         self.0.check_overrides(&declared.deployment, known.as_ref()).await?;
@@ -210,7 +214,7 @@ impl ClusterService {
         let key = Repeatable::of(&request, &caller);
         let origin = Origin { traceparent: traceparent(&request), ..Origin::default() };
         let plan = request.into_inner().plan.ok_or_else(|| Status::invalid_argument("`plan` is missing"))?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
             return Ok(Response::new(api::ApplyResponse { runs }));
         }
@@ -245,8 +249,7 @@ impl ClusterService {
         let wanted = &declared.deployment;
         let overrides = self.0.check_overrides(wanted, known.as_ref()).await?;
         let transaction = origin.transaction.require(overrides_key(&wanted.workspace, &wanted.environment), overrides);
-        let (uploader, commit) =
-            self.0.stored_artifact(&plan.artifact).map_err(status)?.map(|stored| (stored.by, stored.commit)).ok_or_else(stale)?;
+        let (uploader, commit) = self.0.stored_artifact(&plan.artifact)?.map(|stored| (stored.by, stored.commit)).ok_or_else(stale)?;
         let change = change(&plan, known.as_ref(), &commit, origin.fetched.is_some());
         let authors = origin.authors.into_iter().chain([uploader]);
         let (mut transaction, demands) = match self.0.consent(transaction, change, &caller.name, authors).await? {
@@ -260,31 +263,28 @@ impl ClusterService {
             let paused = paused_key(&wanted.workspace, &wanted.environment, name);
             if !wanted.scenarios.get(name).is_some_and(Deployed::is_service) {
                 transaction = transaction.remove(paused);
-            } else if let Some(pause) = self.0.barn.get(&paused).map_err(status)?
-                && Service::of(&self.0.barn, wanted, name).map_err(status)?.rests()
+            } else if let Some(pause) = self.0.barn.get(&paused)?
+                && Service::of(&self.0.barn, wanted, name)?.rests()
             {
                 // The new version starts when the pause ends.
                 transaction = transaction.require(paused, pause.revision);
                 affected.remove(name);
             }
         }
-        let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
+        let ids = records::new_ids(&self.0.barn, records::RUNS)?;
         let mut runs = new_runs(ids, wanted, &affected, &caller.name, &|herd| declared.herds.get(herd));
         runs.iter_mut().for_each(|run| run.traceparent.clone_from(&origin.traceparent));
         let deployment = deployment_key(&wanted.workspace, &wanted.environment);
-        let mut transaction = transaction.require(&deployment, plan.revision).put(&deployment, encode(wanted).map_err(status)?);
+        let mut transaction = transaction.require(&deployment, plan.revision).put(&deployment, encode(wanted)?);
         for (name, revision) in &revisions {
             let stored = match declared.herds.get(name) {
                 Some(herd) => StoredHerd { workspace: wanted.workspace.clone(), herd: herd.clone() },
                 None => retired(&wanted.workspace, name),
             };
-            transaction = transaction.require(herd_key(name), *revision).put(herd_key(name), encode(&stored).map_err(status)?);
+            transaction = transaction.require(herd_key(name), *revision).put(herd_key(name), encode(&stored)?);
         }
-        transaction = known
-            .iter()
-            .try_fold(transaction, |transaction, known| catalog::forget(&self.0.barn, transaction, known, wanted))
-            .map_err(status)?;
-        transaction = metadata::remember_contracts(&self.0.barn, transaction, &declared, &caller.name).map_err(status)?;
+        transaction = known.iter().try_fold(transaction, |transaction, known| catalog::forget(&self.0.barn, transaction, known, wanted))?;
+        transaction = metadata::remember_contracts(&self.0.barn, transaction, &declared, &caller.name)?;
         transaction = runs.iter().fold(transaction, drift::expect);
         for removed in plan.actions.iter().filter(|action| action.kind() == Kind::Remove && !action.scenario.is_empty()) {
             transaction = drift::forget(transaction, wanted, &removed.scenario);
@@ -294,11 +294,11 @@ impl ClusterService {
         let detail = fetched.as_ref().map(|Fetched { url, commit }| format!(", from the commit {commit} of {url}")).unwrap_or_default();
         let release = Release { artifact: wanted.artifact.clone(), time: SystemTime::now(), by: caller.name.clone(), approved_by, fetched };
         let prefix = release_prefix(&wanted.workspace, &wanted.environment);
-        let number = format!("{prefix}{}", records::new_ids(&self.0.barn, &prefix).map_err(status)?.next().unwrap_or_default());
-        transaction = transaction.put(number, encode(&release).map_err(status)?);
+        let number = format!("{prefix}{}", records::new_ids(&self.0.barn, &prefix)?.next().unwrap_or_default());
+        transaction = transaction.put(number, encode(&release)?);
         let action = format!("applied {} of `{}` in `{}`", plan.artifact, plan.workspace, plan.environment);
         let readers = needs.into_iter().map(|(herd, _)| herd);
-        let transaction = record_approved(transaction, readers, &demands, &caller.name, &action, &detail).map_err(status)?;
+        let transaction = record_approved(transaction, readers, &demands, &caller.name, &action, &detail)?;
         // So the first page after the change need not read the artifact again.
         self.0.catalogs.offer(&plan.artifact, declared.catalog);
         if self.start(transaction, &runs, key.as_ref()).await? {
@@ -312,27 +312,27 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::ListReleasesRequest { workspace, environment } = request.into_inner();
         let environment = or_default(environment);
-        self.0.barn.catch_up().await.map_err(status)?;
-        let known = json::<Deployment>(&self.0.barn, &deployment_key(&workspace, &environment)).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let known = json::<Deployment>(&self.0.barn, &deployment_key(&workspace, &environment))?;
         let Some((deployment, _)) = known else { return Ok(Response::new(api::ListReleasesResponse::default())) };
         self.require_reader(&caller, &deployment).await?;
-        let entries = self.0.barn.list_back(&release_prefix(&workspace, &environment), "", RELEASES).map_err(status)?;
+        let entries = self.0.barn.list_back(&release_prefix(&workspace, &environment), "", RELEASES)?;
         let releases = entries.iter().map(|entry| {
             let Release { artifact, time, by, .. } = from_json(entry)?;
             Ok(api::Release { artifact, time: Some(time.into()), by })
         });
-        Ok(Response::new(api::ListReleasesResponse { releases: releases.collect::<Result<_, _>>().map_err(status)? }))
+        Ok(Response::new(api::ListReleasesResponse { releases: releases.collect::<Result<_, BarnError>>()? }))
     }
 
     pub(super) async fn scenarios(&self, request: Request<api::ListScenariosRequest>) -> Answer<api::ListScenariosResponse> {
         let caller = caller(&request)?;
         let workspace = request.into_inner().workspace;
         let barn = &self.0.barn;
-        barn.catch_up().await.map_err(status)?;
-        let (entries, _) = barn.list(records::DEPLOYMENTS, "", records::ALL).map_err(status)?;
+        barn.catch_up().await?;
+        let entries = barn.all(records::DEPLOYMENTS)?;
         let mut scenarios = Vec::new();
         for deployment in entries.iter().map(from_json::<Deployment>) {
-            let deployment = deployment.map_err(status)?;
+            let deployment = deployment?;
             if !workspace.is_empty() && deployment.workspace != workspace {
                 continue;
             }
@@ -346,10 +346,10 @@ impl ClusterService {
                     scenario: name.clone(),
                     ..Run::default()
                 };
-                let latest = barn.get(&latest_key(&run)).map_err(status)?;
+                let latest = barn.get(&latest_key(&run))?;
                 let latest = latest.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
-                let last_run = latest.map(|id| records::run(barn, &id)).transpose().map_err(status)?.flatten();
-                let service = deployed.is_service().then(|| Service::of(barn, &deployment, name)).transpose().map_err(status)?;
+                let last_run = latest.map(|id| records::run(barn, &id)).transpose()?.flatten();
+                let service = deployed.is_service().then(|| Service::of(barn, &deployment, name)).transpose()?;
                 scenarios.push(api::Scenario {
                     restart: service.as_ref().and_then(Service::restart),
                     paused_by: service.and_then(|service| service.paused_by).unwrap_or_default(),
@@ -366,23 +366,22 @@ impl ClusterService {
     }
 
     pub(super) fn can(&self, caller: &Caller, permission: Permission, herd: &str) -> Result<bool, Status> {
-        Ok(self.0.decide(caller, permission, herd).map_err(status)?.is_ok())
+        Ok(self.0.decide(caller, permission, herd)?.is_ok())
     }
 
     pub(super) async fn show_status(&self, request: Request<api::GetStatusRequest>) -> Answer<api::Status> {
         let caller = caller(&request)?;
         let members = self.0.barn.members();
         // A new leader also lists the machines that it has not heard of.
-        let mut used: BTreeMap<_, _> =
-            self.0.machine_names().map_err(status)?.into_iter().map(|name| (name, api::Resources::default())).collect();
-        let queue = records::queue(&self.0.barn).map_err(status)?;
+        let mut used: BTreeMap<_, _> = self.0.machine_names()?.into_iter().map(|name| (name, api::Resources::default())).collect();
+        let queue = records::queue(&self.0.barn)?;
         let running = queue.iter().filter(|(run, _)| run.state() == api::run::State::Running);
         for (agent, limits) in running.flat_map(|(run, _)| crate::runs::reserved(run)) {
             let total: &mut api::Resources = used.entry(agent.clone()).or_default();
             total.cpu_milli += limits.cpu_milli;
             total.memory += limits.memory;
         }
-        let names = self.0.member_names().map_err(status)?;
+        let names = self.0.member_names()?;
         let full = self.0.barn.full_members();
         let member = |(id, address): (u64, String)| api::Member {
             id,
@@ -393,11 +392,11 @@ impl ClusterService {
             disk_full: full.contains(&id),
         };
         Ok(Response::new(api::Status {
-            growth: if caller.is_admin { crate::growth::describe(&self.0.barn).map_err(status)? } else { None },
+            growth: if caller.is_admin { crate::growth::describe(&self.0.barn)? } else { None },
             caller: caller.name,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             members: members.addresses.clone().into_iter().map(member).collect(),
-            agents: self.0.agents.list(&used, &self.0.drained().map_err(status)?),
+            agents: self.0.agents.list(&used, &self.0.drained()?),
         }))
     }
 }

@@ -2,7 +2,6 @@
 
 use super::people::ClusterService;
 use super::{Answer, caller};
-use crate::cluster::status;
 use crate::evidence::Question;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
@@ -16,7 +15,7 @@ impl ClusterService {
         let [start, end] = [start, end].map(|time| SystemTime::try_from(time?).ok());
         let period = start.zip(end).map(|(start, end)| start..end).filter(|period| !period.is_empty());
         let period = period.ok_or_else(|| Status::invalid_argument("the period needs a start, and an end after it"))?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let herd = Some(herd).filter(|herd| !herd.is_empty());
         match &herd {
             Some(herd) => self.0.require(&caller, Permission::ReadAudit, herd).await?,

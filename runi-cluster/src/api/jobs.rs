@@ -1,12 +1,11 @@
 //! Starts erasures and replays, and tells how they have ended.
 
-use super::deployments::or_default;
+use super::deployments::{not_deployed, or_default};
 use super::people::ClusterService;
 use super::runs::Repeatable;
 use super::{Answer, caller, traceparent};
 use crate::access::Caller;
 use crate::barn::Transaction;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::jobs::{ERASURE, needs};
 use crate::records::{self, deployment_key, json};
@@ -43,19 +42,15 @@ impl ClusterService {
                 MAX_JOB >> 20
             )));
         }
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let earlier = async || Ok::<_, Status>(self.earlier_runs(key.as_ref(), &caller).await?.and_then(|mut runs| runs.pop()));
         if let Some(run) = earlier().await? {
             return Ok(Response::new(run));
         }
         let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
         let deployed = deployment_key(workspace, &environment);
-        let unknown = || {
-            Status::not_found(format!(
-                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
-            ))
-        };
-        let (deployment, revision) = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?.ok_or_else(unknown)?;
+        let unknown = || not_deployed(workspace, &environment);
+        let (deployment, revision) = json::<Deployment>(&self.0.barn, &deployed)?.ok_or_else(unknown)?;
         let (herd, scenario) = match &asked.replay {
             Some(api::Replay { scenario, .. }) => {
                 let missing = || Status::not_found(format!("`{workspace}` has no scenario `{scenario}`; `runi ps` lists your scenarios"));
@@ -66,9 +61,9 @@ impl ClusterService {
         self.0.require(&caller, permission, &herd).await?;
         let wanted = Run { herd, scenario: scenario.to_owned(), job: job.into(), ..Run::default() };
         let needed = needs(&deployment, &wanted).ok_or_else(unknown)?;
-        let id = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?.next().unwrap_or_default();
+        let id = records::new_ids(&self.0.barn, records::RUNS)?.next().unwrap_or_default();
         let run = Run { job: job.into(), traceparent, ..new_run(id, &deployment, scenario, &needed, &caller.name, None) };
-        let transaction = self.0.with_job(Transaction::default().require(&deployed, revision), &run, &asked).map_err(status)?;
+        let transaction = self.0.with_job(Transaction::default().require(&deployed, revision), &run, &asked)?;
         if self.start(transaction, std::slice::from_ref(&run), key.as_ref()).await? {
             return Ok(Response::new(run));
         }
@@ -93,11 +88,11 @@ impl ClusterService {
     pub(super) async fn job(&self, request: Request<api::GetRunRequest>) -> Answer<api::JobStatus> {
         let caller = caller(&request)?;
         let id = request.into_inner().id;
-        self.0.barn.catch_up().await.map_err(status)?;
-        let run = records::run(&self.0.barn, &id).map_err(status)?.map(|(run, _)| run).filter(|run| run.started_by == caller.name);
+        self.0.barn.catch_up().await?;
+        let run = records::run(&self.0.barn, &id)?.map(|(run, _)| run).filter(|run| run.started_by == caller.name);
         let found = run.and_then(|run| Some((permission(run.job())?, run)));
         let (permission, run) = found.ok_or_else(|| Status::not_found(format!("you have started no job `{id}`")))?;
         self.0.require(&caller, permission, &run.herd).await?;
-        Ok(Response::new(api::JobStatus { output: self.0.job_output(&run).map_err(status)?, run: Some(run) }))
+        Ok(Response::new(api::JobStatus { output: self.0.job_output(&run)?, run: Some(run) }))
     }
 }

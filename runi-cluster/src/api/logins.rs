@@ -2,7 +2,7 @@
 
 use super::Answer;
 use super::accounts::check_signing_key;
-use crate::cluster::{Cluster, status};
+use crate::cluster::Cluster;
 use runi_api::v1::{ListProvidersRequest, ListProvidersResponse, LogInRequest, NewAccount, logins_server};
 use tonic::{Request, Response};
 
@@ -11,8 +11,8 @@ pub(crate) struct LoginsService(pub(crate) Cluster);
 #[tonic::async_trait]
 impl logins_server::Logins for LoginsService {
     async fn list_providers(&self, _: Request<ListProvidersRequest>) -> Answer<ListProvidersResponse> {
-        self.0.barn.catch_up().await.map_err(status)?;
-        Ok(Response::new(ListProvidersResponse { providers: self.0.providers().map_err(status)? }))
+        self.0.barn.catch_up().await?;
+        Ok(Response::new(ListProvidersResponse { providers: self.0.providers()? }))
     }
 
     async fn log_in(&self, request: Request<LogInRequest>) -> Answer<NewAccount> {

@@ -1,12 +1,11 @@
 //! Overrides. Whoever sets one changes what runs, so this needs the same permission and the same approvals as a plan.
 
-use super::deployments::or_default;
+use super::deployments::{not_deployed, or_default};
 use super::people::ClusterService;
 use super::{Answer, caller};
 use crate::access::Caller;
 use crate::approvals::{Change, Consent, record_approved};
 use crate::barn::Transaction;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::overrides::{active, check_limits};
 use crate::records::{deployment_key, json, overrides_key};
@@ -46,7 +45,7 @@ impl ClusterService {
     /// The overrides that a caller may see.
     pub(super) fn shown_overrides(&self, workspace: &str, environment: &str, caller: &Caller) -> Result<Vec<Override>, Status> {
         let mut shown = Vec::new();
-        for mut one in active(&self.0.barn, workspace, environment).map_err(status)?.0 {
+        for mut one in active(&self.0.barn, workspace, environment)?.0 {
             one.herds.retain(|herd| self.can(caller, Permission::ReadRuns, herd).unwrap_or(false));
             if !one.herds.is_empty() {
                 shown.push(one);
@@ -96,7 +95,7 @@ impl ClusterService {
         let deployed = deployed.filter(|deployed| self.can(caller, Permission::ReadRuns, &deployed.herd).unwrap_or(false));
         let deployed =
             deployed.ok_or_else(|| Status::not_found(format!("there is no scenario `{}`; `runi ps` lists them", new.scenario)))?;
-        let herd = self.0.herd(&deployed.herd).map_err(status)?;
+        let herd = self.0.herd(&deployed.herd)?;
         check_limits(deployed, &new.scenario, &all, herd.as_ref().map(|stored| &stored.herd))?;
         Ok(BTreeSet::from([deployed.herd.clone()]))
     }
@@ -105,17 +104,13 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::SetOverrideRequest { workspace, environment, r#override } = request.into_inner();
         let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let deployed = deployment_key(&workspace, &environment);
-        let missing = || {
-            Status::not_found(format!(
-                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
-            ))
-        };
-        let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
+        let missing = || not_deployed(&workspace, &environment);
+        let found = json::<Deployment>(&self.0.barn, &deployed)?;
         let (deployment, revision) = found.filter(|(deployment, _)| !deployment.scenarios.is_empty()).ok_or_else(missing)?;
         self.require_developer(&caller, &deployment).await?;
-        let (mut overrides, listed) = active(&self.0.barn, &workspace, &environment).map_err(status)?;
+        let (mut overrides, listed) = active(&self.0.barn, &workspace, &environment)?;
         let replaced = overrides.iter().position(|other| other.key() == new.key()).map(|at| overrides.remove(at));
         let mut herds = self.herds_of(&new, &overrides, &deployment, &caller).await?;
         if herds.is_empty() {
@@ -148,14 +143,14 @@ impl ClusterService {
             Consent::Given(transaction, demands) => (transaction, demands),
             Consent::Missing(reason) => return Err(Status::failed_precondition(format!("{reason}; then repeat this command"))),
         };
-        let transaction = record_approved(transaction, herds, &demands, &caller.name, &action, &detail).map_err(status)?;
-        if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(new)) } else { Err(at_the_same_time()) }
+        let transaction = record_approved(transaction, herds, &demands, &caller.name, &action, &detail)?;
+        if self.0.barn.commit(transaction).await?.committed { Ok(Response::new(new)) } else { Err(at_the_same_time()) }
     }
 
     pub(super) async fn overrides(&self, request: Request<api::ListOverridesRequest>) -> Answer<Overrides> {
         let caller = caller(&request)?;
         let api::ListOverridesRequest { workspace, environment } = request.into_inner();
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         Ok(Response::new(Overrides { overrides: self.shown_overrides(&workspace, &or_default(environment), &caller)? }))
     }
 
@@ -164,8 +159,8 @@ impl ClusterService {
         let caller = caller(&request)?;
         let api::RemoveOverrideRequest { workspace, environment, name, scenario } = request.into_inner();
         let (environment, name) = (or_default(environment), Override { name, scenario, ..Override::default() }.key());
-        self.0.barn.catch_up().await.map_err(status)?;
-        let (mut overrides, revision) = active(&self.0.barn, &workspace, &environment).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let (mut overrides, revision) = active(&self.0.barn, &workspace, &environment)?;
         let is_shown = self.shown_overrides(&workspace, &environment, &caller)?.iter().any(|one| one.key() == name);
         let at = overrides.iter().position(|one| is_shown && one.key() == name);
         let removed =
@@ -175,7 +170,7 @@ impl ClusterService {
         }
         let key = overrides_key(&workspace, &environment);
         let deployed = deployment_key(&workspace, &environment);
-        let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
+        let found = json::<Deployment>(&self.0.barn, &deployed)?;
         if let Some((deployment, _)) = found.as_ref().filter(|_| removed.scenario.is_empty()) {
             self.0.check_combinations(deployment, &overrides).await.map_err(|error| {
                 let error = self.shown_error(error, deployment, &caller);
@@ -185,7 +180,7 @@ impl ClusterService {
         let transaction = Transaction::default().require(deployed, found.map_or(0, |(_, revision)| revision));
         let transaction = transaction.require(&key, revision).put(key, Overrides { overrides }.encode_to_vec());
         let action = format!("ended the override of `{name}` for `{workspace}` in `{environment}`");
-        let transaction = record_approved(transaction, removed.herds.clone(), &[], &caller.name, &action, "").map_err(status)?;
-        if self.0.barn.commit(transaction).await.map_err(status)?.committed { Ok(Response::new(removed)) } else { Err(at_the_same_time()) }
+        let transaction = record_approved(transaction, removed.herds.clone(), &[], &caller.name, &action, "")?;
+        if self.0.barn.commit(transaction).await?.committed { Ok(Response::new(removed)) } else { Err(at_the_same_time()) }
     }
 }

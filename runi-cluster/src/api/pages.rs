@@ -5,10 +5,9 @@ use super::{Answer, caller};
 use crate::access::Caller;
 use crate::artifacts::blocking;
 use crate::catalog::outcomes;
-use crate::cluster::status;
 use crate::metadata;
 use crate::overrides::{variables, variables_of};
-use crate::records::{self, ALL, HERDS, from_json};
+use crate::records::{self, HERDS, from_json};
 use crate::roles::StoredHerd;
 use crate::runs::{reserved, seconds_now};
 use crate::schedules;
@@ -43,7 +42,7 @@ impl ClusterService {
         let api::GetPageRequest { name, query } = request.into_inner();
         let catalogs = self.current_catalogs().await?;
         let datasets = self.herds_with(&caller, Permission::ReadCatalog, &catalogs)?;
-        if datasets.is_empty() && !self.0.has_any_role(&caller).map_err(status)? {
+        if datasets.is_empty() && !self.0.has_any_role(&caller)? {
             let text = format!(
                 "`{}` has no role that can `read:catalog` or `read:runs`. Ask the owner of a herd to add you to its `[roles]`.",
                 caller.name
@@ -103,12 +102,12 @@ impl View {
                 })?;
                 let is_own = |catalog: &&Arc<Catalog>| catalog.workspace == run.workspace && catalog.environment == run.environment;
                 let examples = match service.can(&self.caller, Permission::ReadRows, &run.herd)? {
-                    true => metadata::examples(&service.0.barn, &run).map_err(status)?,
+                    true => metadata::examples(&service.0.barn, &run)?,
                     false => Vec::new(),
                 };
                 // With other values, it may have written other places than those to which the catalog would link.
-                let now = variables(&service.0.barn, &run.workspace, &run.environment).map_err(status)?.remove(&run.herd);
-                let is_alike = now.unwrap_or_default() == variables_of(&service.0.barn, &run).map_err(status)?;
+                let now = variables(&service.0.barn, &run.workspace, &run.environment)?.remove(&run.herd);
+                let is_alike = now.unwrap_or_default() == variables_of(&service.0.barn, &run)?;
                 pages::run(site, &run, self.catalogs.iter().find(is_own).filter(|_| is_alike).map(AsRef::as_ref), &examples)
             }
             Name::Cost => {
@@ -123,13 +122,13 @@ impl View {
 
     /// The outcomes of all datasets by their ids, as the caller may see them.
     fn outcomes(&self) -> Result<BTreeMap<&str, Outcome>, Status> {
-        let mut outcomes = outcomes(&self.service.0.barn, &self.catalogs).map_err(status)?;
+        let mut outcomes = outcomes(&self.service.0.barn, &self.catalogs)?;
         for outcome in outcomes.values_mut() {
             outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| !self.runs.contains(&last.herd));
         }
         let now = seconds_now();
         for catalog in &self.catalogs {
-            let states = schedules::states(&self.service.0.barn, &catalog.workspace, &catalog.environment).map_err(status)?;
+            let states = schedules::states(&self.service.0.barn, &catalog.workspace, &catalog.environment)?;
             for dataset in &catalog.datasets {
                 let seconds =
                     dataset.writer.as_ref().and_then(|writer| Some(states.get(&writer.scenario)?.lateness(writer.schedule.as_ref()?, now)));
@@ -161,9 +160,9 @@ impl View {
         let outcome = |dataset: &Dataset| outcomes.get(dataset.id.as_str()).unwrap_or(&unknown);
         let runs = if self.runs.contains(&dataset.herd) { RUNS_OF_DATASET } else { 0 };
         let history = History {
-            runs: metadata::runs(barn, catalog, dataset, "", runs).map_err(status)?,
-            versions: metadata::contracts(barn, id).map_err(status)?,
-            annotations: metadata::annotations(barn, id).map_err(status)?.0,
+            runs: metadata::runs(barn, catalog, dataset, "", runs)?,
+            versions: metadata::contracts(barn, id)?,
+            annotations: metadata::annotations(barn, id)?.0,
         };
         let row = Row { catalog, dataset, outcome: outcome(dataset) };
         Ok(pages::dataset(site, row, at, &history, &|other| Health::of(other, outcome(other), site.now).0))
@@ -174,8 +173,8 @@ impl View {
         // No file declares the herd of scenarios that name none.
         let mut rows: BTreeMap<String, HerdRow> =
             self.runs.iter().map(|name| (name.clone(), HerdRow { name: name.clone(), ..HerdRow::default() })).collect();
-        for entry in barn.list(HERDS, "", ALL).map_err(status)?.0 {
-            let StoredHerd { herd, .. } = from_json(&entry).map_err(status)?;
+        for entry in barn.all(HERDS)? {
+            let StoredHerd { herd, .. } = from_json(&entry)?;
             if self.service.can(&self.caller, Permission::ReadRuns, &herd.name)? {
                 let (cpu_milli, memory) = (herd.quotas.cpu_milli.unwrap_or_default(), herd.quotas.memory_bytes.unwrap_or_default());
                 let roles = herd.roles.into_iter().map(|(name, role)| (name, role.members)).collect();
@@ -183,7 +182,7 @@ impl View {
                 rows.insert(herd.name.clone(), HerdRow { name: herd.name, doc: herd.doc, roles, quotas, ..HerdRow::default() });
             }
         }
-        for (run, _) in records::queue(barn).map_err(status)? {
+        for (run, _) in records::queue(barn)? {
             let Some(row) = rows.get_mut(&run.herd) else { continue };
             if run.state() == State::Running {
                 row.running += 1;

@@ -7,11 +7,10 @@ use crate::access::Caller;
 use crate::accounts::Account;
 use crate::audit::{Herds, record_for};
 use crate::barn::Transaction;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::drift::retired;
 use crate::gitops::{self, check_settings, short};
-use crate::records::{ACCOUNTS, ALL, HERDS, deployment_key, from_json, json, repository_key, secret_key};
+use crate::records::{ACCOUNTS, HERDS, deployment_key, from_json, json, repository_key, secret_key};
 use crate::roles::StoredHerd;
 use prost::Message;
 use runi_api::v1::{self as api, Progress, Repository};
@@ -42,12 +41,12 @@ impl ClusterService {
     /// The herds that a commit can change at the moment. Before the first one, this is the herd with the name of the workspace.
     fn herds_of_workspace(&self, repository: &Repository) -> Result<BTreeSet<String>, Status> {
         let Repository { workspace, environment, .. } = repository;
-        let entries = self.0.barn.list(HERDS, "", ALL).map_err(status)?.0;
-        let stored = entries.iter().map(from_json::<StoredHerd>).collect::<Result<Vec<_>, _>>().map_err(status)?;
+        let entries = self.0.barn.all(HERDS)?;
+        let stored = entries.iter().map(from_json::<StoredHerd>).collect::<Result<Vec<_>, _>>()?;
         let is_own = |stored: &StoredHerd| stored.workspace == *workspace && *stored != retired(workspace, &stored.herd.name);
         let mut herds: BTreeSet<String> = stored.into_iter().filter(is_own).map(|stored| stored.herd.name).collect();
         // Scenarios can be in a herd that no file declares.
-        let deployment = json::<Deployment>(&self.0.barn, &deployment_key(workspace, environment)).map_err(status)?;
+        let deployment = json::<Deployment>(&self.0.barn, &deployment_key(workspace, environment))?;
         herds.extend(deployment.into_iter().flat_map(|(deployment, _)| deployment.scenarios.into_values()).map(|deployed| deployed.herd));
         Ok(if herds.is_empty() { BTreeSet::from([slug(workspace)]) } else { herds })
     }
@@ -70,7 +69,7 @@ impl ClusterService {
     fn check_account_and_secret(&self, repository: &Repository) -> Result<(), Status> {
         let Repository { account: name, secret, .. } = repository;
         let next = "`runi auth add gitops --out gitops.json` creates one for `--as gitops`";
-        match json::<Account>(&self.0.barn, &format!("{ACCOUNTS}{name}")).map_err(status)? {
+        match json::<Account>(&self.0.barn, &format!("{ACCOUNTS}{name}"))? {
             None => return Err(Status::not_found(format!("there is no account `{name}`; {next}"))),
             // The cluster would never learn that the provider has blocked its owner.
             Some((account, _)) if !account.provider.is_empty() => {
@@ -80,7 +79,7 @@ impl ClusterService {
         }
         // The text is not repeated, because it may be the password itself.
         let (herd, name) = secret.split_once('/').unwrap_or_default();
-        if !secret.is_empty() && self.0.barn.get(&secret_key(herd, name)).map_err(status)?.is_none() {
+        if !secret.is_empty() && self.0.barn.get(&secret_key(herd, name))?.is_none() {
             return Err(Status::not_found("the cluster has no secret with this name; `runi secret set HERD/NAME` stores one"));
         }
         Ok(())
@@ -101,17 +100,17 @@ impl ClusterService {
             ..wanted
         };
         check_settings(&repository).map_err(Status::invalid_argument)?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         self.check_account_and_secret(&repository)?;
         let key = repository_key(&repository.workspace, &repository.environment);
         let transaction = Transaction::default().require(&key, 0).put(&key, repository.encode_to_vec());
         let action = format!("let the cluster follow {} as `{}`", described(&repository), repository.account);
         let herds = readers(self.herds_of_workspace(&repository)?);
-        self.0.barn.commit(record_for(herds, transaction, &caller.name, action).map_err(status)?).await.map_err(status)?;
+        self.0.barn.commit(record_for(herds, transaction, &caller.name, action)?).await?;
         // The same request may come twice.
         let settings =
             |one: &Repository| ([&one.url, &one.branch, &one.directory, &one.secret, &one.account].map(String::clone), one.every);
-        match gitops::stored(&self.0.barn, &key).map_err(status)? {
+        match gitops::stored(&self.0.barn, &key)? {
             Some((known, _)) if settings(&known) == settings(&repository) => Ok(Response::new(known)),
             Some((known, _)) => {
                 Err(Status::already_exists(format!("the cluster follows {}; use `runi gitops remove` first", described(&known))))
@@ -122,8 +121,8 @@ impl ClusterService {
 
     pub(super) async fn repositories(&self, request: Request<api::ListRepositoriesRequest>) -> Answer<api::ListRepositoriesResponse> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        let all = gitops::all(&self.0.barn).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let all = gitops::all(&self.0.barn)?;
         let shown = all.into_iter().filter_map(|repository| self.shown_repository(repository, &caller).transpose());
         Ok(Response::new(api::ListRepositoriesResponse { repositories: shown.collect::<Result<_, _>>()? }))
     }
@@ -133,9 +132,9 @@ impl ClusterService {
         let api::SyncRepositoryRequest { workspace, environment, force, remove } = request.into_inner();
         let environment = or_default(environment);
         let (key, missing) = (repository_key(&workspace, &environment), || missing(&workspace, &environment));
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         loop {
-            let (mut repository, revision) = gitops::stored(&self.0.barn, &key).map_err(status)?.ok_or_else(missing)?;
+            let (mut repository, revision) = gitops::stored(&self.0.barn, &key)?.ok_or_else(missing)?;
             self.shown_repository(repository.clone(), &caller)?.ok_or_else(missing)?;
             // A request also undoes a rollback. What lifts a guard can change the herds, too.
             let herds = self.herds_of_workspace(&repository)?;
@@ -160,8 +159,8 @@ impl ClusterService {
             }
             repository.requests += 1;
             let transaction = Transaction::default().require(&key, revision).put(&key, repository.encode_to_vec());
-            let transaction = record_for(readers(herds), transaction, &caller.name, action).map_err(status)?;
-            if self.0.barn.commit(transaction).await.map_err(status)?.committed {
+            let transaction = record_for(readers(herds), transaction, &caller.name, action)?;
+            if self.0.barn.commit(transaction).await?.committed {
                 return self.shown_repository(repository, &caller)?.map(Response::new).ok_or_else(missing);
             }
         }
@@ -172,13 +171,12 @@ impl ClusterService {
         let api::RemoveRepositoryRequest { workspace, environment } = request.into_inner();
         let environment = or_default(environment);
         let key = repository_key(&workspace, &environment);
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         loop {
-            let (repository, revision) =
-                gitops::stored(&self.0.barn, &key).map_err(status)?.ok_or_else(|| missing(&workspace, &environment))?;
+            let (repository, revision) = gitops::stored(&self.0.barn, &key)?.ok_or_else(|| missing(&workspace, &environment))?;
             let (herds, action) = (self.herds_of_workspace(&repository)?, format!("stopped following {}", described(&repository)));
             let removal = record_for(readers(herds), Transaction::default().require(&key, revision).remove(&key), &caller.name, action);
-            if self.0.barn.commit(removal.map_err(status)?).await.map_err(status)?.committed {
+            if self.0.barn.commit(removal?).await?.committed {
                 return Ok(Response::new(repository));
             }
         }

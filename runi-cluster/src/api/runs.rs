@@ -1,6 +1,6 @@
 //! Runs, and what they have printed.
 
-use super::deployments::or_default;
+use super::deployments::{not_deployed, or_default};
 use super::people::ClusterService;
 use super::{Answer, IDEMPOTENCY_KEY, caller, traceparent};
 use crate::access::Caller;
@@ -8,7 +8,7 @@ use crate::artifacts::blocking;
 use crate::audit::{only, record_for};
 use crate::backfill::Backfill;
 use crate::barn::{Event, Transaction};
-use crate::cluster::{encode, status};
+use crate::cluster::encode;
 use crate::decisions::replay;
 use crate::deployment::Deployment;
 use crate::records::{self, deployment_key, has_ended, json, latest_key, log_prefix, put_run};
@@ -82,25 +82,25 @@ impl ClusterService {
     /// A run that the caller may see. To others, it looks like one that does not exist.
     pub(super) fn known_run(&self, id: &str, caller: &Caller) -> Result<(Run, u64), Status> {
         let missing = || Status::not_found(format!("there is no run `{id}`"));
-        let (run, revision) = records::run(&self.0.barn, id).map_err(status)?.ok_or_else(missing)?;
+        let (run, revision) = records::run(&self.0.barn, id)?.ok_or_else(missing)?;
         if self.can(caller, Permission::ReadRuns, &run.herd)? { Ok((run, revision)) } else { Err(missing()) }
     }
 
     /// The runs that the same request has started before. The answer is kept for about a day after the last attempt.
     pub(super) async fn earlier_runs(&self, request: Option<&Repeatable>, caller: &Caller) -> Result<Option<Vec<Run>>, Status> {
         let Some(request) = request else { return Ok(None) };
-        let Some((known, _)) = json::<Answered>(&self.0.barn, &request.key).map_err(status)? else { return Ok(None) };
+        let Some((known, _)) = json::<Answered>(&self.0.barn, &request.key)? else { return Ok(None) };
         if known.content != request.content {
             return Err(Status::invalid_argument(format!("another request had the same `{IDEMPOTENCY_KEY}`; choose a new one")));
         }
         let run = |id: &String| records::run(&self.0.barn, id).map(|run| run.map(|(run, _)| run)).transpose();
-        let runs: Vec<Run> = known.runs.iter().filter_map(run).collect::<Result<_, _>>().map_err(status)?;
+        let runs: Vec<Run> = known.runs.iter().filter_map(run).collect::<Result<_, _>>()?;
         for herd in runs.iter().map(|run| &run.herd).collect::<BTreeSet<_>>() {
             self.0.require(caller, Permission::ReadRuns, herd).await?;
         }
         let now = SystemTime::now();
         // Otherwise, each repetition would be a change. The answer is right even if the cluster cannot store this.
-        if self.0.barn.get_leased(&request.key).map_err(status)?.is_some_and(|(_, until)| until < now + DAY - DAY / 24)
+        if self.0.barn.get_leased(&request.key)?.is_some_and(|(_, until)| until < now + DAY - DAY / 24)
             && let Err(error) = self.0.barn.commit(Transaction::default().renew(&known.lease, now, DAY)).await
         {
             tracing::debug!(%error, "the answer to a request is not kept longer");
@@ -120,10 +120,10 @@ impl ClusterService {
         if let Some(Repeatable { key, content }) = request {
             let runs = runs.iter().map(|run| run.id.clone()).collect();
             let answered = Answered { lease: uuid::Uuid::new_v4().to_string(), content: content.clone(), runs };
-            transaction = transaction.require(key, 0).put(key, encode(&answered).map_err(status)?);
+            transaction = transaction.require(key, 0).put(key, encode(&answered)?);
             transaction = transaction.grant(&answered.lease, SystemTime::now() + DAY, [key]);
         }
-        Ok(self.0.barn.commit(transaction).await.map_err(status)?.committed)
+        Ok(self.0.barn.commit(transaction).await?.committed)
     }
 
     pub(super) async fn trigger(&self, request: Request<api::StartRunsRequest>) -> Answer<api::StartRunsResponse> {
@@ -133,17 +133,12 @@ impl ClusterService {
         let api::StartRunsRequest { workspace, environment, scenarios, start, end, again, accept_gaps } = request.into_inner();
         let backfill = Backfill::of(&start, &end, again).map_err(Status::invalid_argument)?;
         let environment = or_default(environment);
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         if let Some(runs) = self.earlier_runs(key.as_ref(), &caller).await? {
             return Ok(Response::new(api::StartRunsResponse { runs }));
         }
         let deployed = deployment_key(&workspace, &environment);
-        let found = json::<Deployment>(&self.0.barn, &deployed).map_err(status)?;
-        let (deployment, revision) = found.ok_or_else(|| {
-            Status::not_found(format!(
-                "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
-            ))
-        })?;
+        let (deployment, revision) = json::<Deployment>(&self.0.barn, &deployed)?.ok_or_else(|| not_deployed(&workspace, &environment))?;
         let named = || scenarios.iter().map(|name| name.strip_suffix('+').unwrap_or(name));
         if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
             let visible =
@@ -169,11 +164,11 @@ impl ClusterService {
         let mut declared = BTreeMap::new();
         for &herd in &herds {
             self.0.require(&caller, Permission::StartRuns, herd).await?;
-            if let Some(stored) = self.0.herd(herd).map_err(status)? {
+            if let Some(stored) = self.0.herd(herd)? {
                 declared.insert(herd.clone(), stored.herd);
             }
         }
-        let ids = records::new_ids(&self.0.barn, records::RUNS).map_err(status)?;
+        let ids = records::new_ids(&self.0.barn, records::RUNS)?;
         let mut runs = match &backfill {
             Some(backfill) => backfill.runs(ids, &deployment, &chosen, &caller.name, seconds_now()).map_err(Status::invalid_argument)?,
             None => new_runs(ids, &deployment, &chosen, &caller.name, &|herd| declared.get(herd)),
@@ -192,7 +187,7 @@ impl ClusterService {
         // A herd must not learn which scenarios the others have.
         let readers = herds.iter().map(|herd| ((*herd).clone(), (herds.len() > 1).then(|| action(Some(herd))))).collect();
         let transaction = Transaction::default().require(&deployed, revision);
-        let transaction = record_for(readers, transaction, &caller.name, action(None)).map_err(status)?;
+        let transaction = record_for(readers, transaction, &caller.name, action(None))?;
         if self.start(transaction, &runs, key.as_ref()).await? {
             return Ok(Response::new(api::StartRunsResponse { runs }));
         }
@@ -210,16 +205,16 @@ impl ClusterService {
             return Err(Status::invalid_argument("`page_token` is not from an earlier answer"));
         }
         let size = self::page_size(page_size);
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let is_wanted =
             |run: &Run| (workspace.is_empty() || run.workspace == workspace) && (scenario.is_empty() || run.scenario == scenario);
-        let revision = self.0.barn.revision().map_err(status)?;
+        let revision = self.0.barn.revision()?;
         let (mut runs, mut before) = (Vec::new(), page_token);
         let mut readable: BTreeMap<String, bool> = BTreeMap::new();
         loop {
-            let entries = self.0.barn.list_back(records::RUNS, &before, MAX_PAGE).map_err(status)?;
+            let entries = self.0.barn.list_back(records::RUNS, &before, MAX_PAGE)?;
             for entry in &entries {
-                let run: Run = records::message(entry).map_err(status)?;
+                let run: Run = records::message(entry)?;
                 if !readable.contains_key(&run.herd) {
                     readable.insert(run.herd.clone(), self.can(&caller, Permission::ReadRuns, &run.herd)?);
                 }
@@ -240,8 +235,8 @@ impl ClusterService {
     pub(super) async fn watch(&self, request: Request<api::WatchRunsRequest>) -> Answer<Changes> {
         let caller = caller(&request)?;
         let api::WatchRunsRequest { workspace, revision } = request.into_inner();
-        self.0.barn.catch_up().await.map_err(status)?;
-        let start = if revision == 0 { self.0.barn.revision().map_err(status)? } else { revision };
+        self.0.barn.catch_up().await?;
+        let start = if revision == 0 { self.0.barn.revision()? } else { revision };
         let (cluster, begin) = (self.0.clone(), Instant::now());
         let parts = stream::try_unfold((cluster.barn.revisions(), start), move |(mut revisions, mut after)| {
             let (cluster, token, workspace) = (cluster.clone(), caller.token.clone(), workspace.clone());
@@ -258,7 +253,7 @@ impl ClusterService {
                     let mut runs = Vec::new();
                     for Event { revision, value, .. } in changes {
                         let Some(run) = value.and_then(|value| Run::decode(value.as_slice()).ok()) else { continue };
-                        let can_read = cluster.decide(&caller, Permission::ReadRuns, &run.herd).map_err(status)?.is_ok();
+                        let can_read = cluster.decide(&caller, Permission::ReadRuns, &run.herd)?.is_ok();
                         if can_read && (workspace.is_empty() || run.workspace == workspace) {
                             runs.push(api::RunChange { revision, run: Some(run) });
                         }
@@ -282,19 +277,19 @@ impl ClusterService {
 
     pub(super) async fn show_run(&self, request: Request<api::GetRunRequest>) -> Answer<Run> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         Ok(Response::new(self.known_run(&request.into_inner().id, &caller)?.0))
     }
 
     pub(super) async fn explain(&self, request: Request<api::ExplainRunRequest>) -> Answer<api::Explanation> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let (run, _) = self.known_run(&request.into_inner().id, &caller)?;
         let barn = self.0.barn.clone();
         // A round can have thousands of runs.
         let repeat = move || {
             let decided = run.events.iter().rev().filter(|event| !event.round.is_empty()).take(DECISIONS);
-            decided.filter_map(|event| replay(&barn, &event.round, &run.id).transpose()).collect::<Result<_, _>>().map_err(status)
+            decided.filter_map(|event| replay(&barn, &event.round, &run.id).transpose()).collect::<Result<_, _>>().map_err(Status::from)
         };
         Ok(Response::new(api::Explanation { decisions: blocking(repeat).await? }))
     }
@@ -302,7 +297,7 @@ impl ClusterService {
     pub(super) async fn cancel(&self, request: Request<api::CancelRunRequest>) -> Answer<Run> {
         let caller = caller(&request)?;
         let id = request.into_inner().id;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         loop {
             let (mut run, revision) = self.known_run(&id, &caller)?;
             if has_ended(&run) || !run.cancelled_by.is_empty() {
@@ -319,11 +314,11 @@ impl ClusterService {
             cancel(&mut run, &caller.name);
             let transaction = put_run(Transaction::default().require(records::run_key(&run.id), revision), &run);
             let action = format!("cancelled the run {id} of `{}`", run.scenario);
-            let mut transaction = record_for(only(&run.herd), transaction, &caller.name, action).map_err(status)?;
+            let mut transaction = record_for(only(&run.herd), transaction, &caller.name, action)?;
             if has_ended(&run) && run.job().is_some() {
-                transaction = self.0.end_job(transaction, &run, None).map_err(status)?;
+                transaction = self.0.end_job(transaction, &run, None)?;
             }
-            if self.0.commit_run(transaction, &run, Work::default()).await.map_err(status)? {
+            if self.0.commit_run(transaction, &run, Work::default()).await? {
                 if run.state() == State::Running {
                     let attempt = api::Attempt { run: run.id.clone(), number: run.attempt };
                     self.0.agents.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });
@@ -336,7 +331,7 @@ impl ClusterService {
     pub(super) async fn log(&self, request: Request<api::ReadLogRequest>) -> Answer<Log> {
         let caller = caller(&request)?;
         let api::ReadLogRequest { id, follow } = request.into_inner();
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         self.0.require(&caller, Permission::ReadLogs, &self.known_run(&id, &caller)?.0.herd).await?;
         let (cluster, begin) = (self.0.clone(), Instant::now());
         let parts = stream::try_unfold((cluster.barn.revisions(), String::new(), false), move |(mut revisions, after, is_last)| {
@@ -355,7 +350,7 @@ impl ClusterService {
                     let (run, _) = service.known_run(&id, &caller)?;
                     service.0.require(&caller, Permission::ReadLogs, &run.herd).await?;
                     let has_ended = !follow || has_ended(&run);
-                    let (entries, _) = service.0.barn.list(&log_prefix(&id), &after, LOG_PARTS).map_err(status)?;
+                    let (entries, _) = service.0.barn.list(&log_prefix(&id), &after, LOG_PARTS)?;
                     let is_last = has_ended && entries.len() < LOG_PARTS;
                     if let Some(last) = entries.last() {
                         let text = entries.iter().map(|entry| String::from_utf8_lossy(&entry.value)).collect();

@@ -5,9 +5,9 @@ use super::people::ClusterService;
 use super::{Answer, caller};
 use crate::audit::record_for;
 use crate::barn::Transaction;
-use crate::cluster::{encode, status};
+use crate::cluster::encode;
 use crate::deployment::Deployment;
-use crate::records::{ALL, DEPLOYMENTS, deployment_key, from_json, json, paused_key, schedule_prefix};
+use crate::records::{DEPLOYMENTS, deployment_key, from_json, json, paused_key, schedule_prefix};
 use crate::runs::seconds_now;
 use crate::schedules::{State, describe};
 use crate::streams;
@@ -22,13 +22,13 @@ impl ClusterService {
         let caller = caller(&request)?;
         let workspace = request.into_inner().workspace;
         let barn = &self.0.barn;
-        barn.catch_up().await.map_err(status)?;
+        barn.catch_up().await?;
         let mut schedules = Vec::new();
-        for deployment in barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0.iter().map(from_json::<Deployment>) {
-            let deployment = deployment.map_err(status)?;
+        for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
+            let deployment = deployment?;
             if workspace.is_empty() || deployment.workspace == workspace {
-                schedules.extend(describe(barn, &deployment, seconds_now()).map_err(status)?);
-                schedules.extend(streams::describe(barn, &deployment).map_err(status)?);
+                schedules.extend(describe(barn, &deployment, seconds_now())?);
+                schedules.extend(streams::describe(barn, &deployment)?);
             }
         }
         for herd in schedules.iter().map(|schedule| schedule.herd.clone()).collect::<BTreeSet<_>>() {
@@ -46,9 +46,9 @@ impl ClusterService {
         let key = deployment_key(&workspace, &environment);
         // The leader may change the state of a schedule at the same time.
         loop {
-            barn.catch_up().await.map_err(status)?;
+            barn.catch_up().await?;
             let missing = || Status::not_found(format!("`{workspace}` has no schedule or stream in `{environment}` that you may see"));
-            let (deployment, revision) = json::<Deployment>(barn, &key).map_err(status)?.ok_or_else(missing)?;
+            let (deployment, revision) = json::<Deployment>(barn, &key)?.ok_or_else(missing)?;
             let mut chosen = BTreeMap::new();
             for (name, deployed) in &deployment.scenarios {
                 if (deployed.schedule.is_some() || deployed.is_service()) && self.can(&caller, Permission::ReadRuns, &deployed.herd)? {
@@ -57,7 +57,7 @@ impl ClusterService {
             }
             if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
                 let near = nearest(unknown, chosen.keys().copied());
-                let next = near.map_or_else(|| "`runi schedules` lists them".to_owned(), |near| format!("did you mean `{near}`?"));
+                let next = near.map_or_else(|| "`runi ps --schedules` lists them".to_owned(), |near| format!("did you mean `{near}`?"));
                 return Err(Status::not_found(format!("`{workspace}` has no scenario `{unknown}` with a schedule; {next}")));
             }
             if chosen.is_empty() {
@@ -70,18 +70,18 @@ impl ClusterService {
                 self.0.require(&caller, Permission::PauseSchedules, &deployed.herd).await?;
                 let Some(schedule) = &deployed.schedule else {
                     let key = paused_key(&workspace, &environment, name);
-                    if barn.get(&key).map_err(status)?.is_some() == resume {
+                    if barn.get(&key)?.is_some() == resume {
                         transaction = if resume { transaction.remove(key) } else { transaction.put(key, caller.name.clone()) };
                         changed.entry(&deployed.herd).or_default().push(name);
                     }
                     continue;
                 };
                 let key = format!("{}{name}", schedule_prefix(&workspace, &environment));
-                let known = json::<State>(barn, &key).map_err(status)?;
+                let known = json::<State>(barn, &key)?;
                 let (mut state, revision) = known.unwrap_or_else(|| (State::new(schedule, deployed.interval, seconds_now()), 0));
                 if state.paused_by.is_some() == resume {
                     state.paused_by = (!resume).then(|| caller.name.clone());
-                    transaction = transaction.require(&key, revision).put(key, encode(&state).map_err(status)?);
+                    transaction = transaction.require(&key, revision).put(key, encode(&state)?);
                     changed.entry(&deployed.herd).or_default().push(name);
                 }
             }
@@ -90,10 +90,10 @@ impl ClusterService {
             // A herd must not learn which scenarios the others have.
             let readers = changed.iter().map(|(herd, names)| ((*herd).clone(), Some(action(names)))).collect();
             let all: Vec<&str> = changed.into_values().flatten().collect();
-            let transaction = record_for(readers, transaction, &caller.name, action(&all)).map_err(status)?;
-            if all.is_empty() || barn.commit(transaction).await.map_err(status)?.committed {
-                let mut schedules = describe(barn, &deployment, seconds_now()).map_err(status)?;
-                schedules.extend(streams::describe(barn, &deployment).map_err(status)?);
+            let transaction = record_for(readers, transaction, &caller.name, action(&all))?;
+            if all.is_empty() || barn.commit(transaction).await?.committed {
+                let mut schedules = describe(barn, &deployment, seconds_now())?;
+                schedules.extend(streams::describe(barn, &deployment)?);
                 schedules.retain(|schedule| chosen.contains_key(&schedule.scenario));
                 return Ok(Response::new(api::PauseSchedulesResponse { schedules }));
             }

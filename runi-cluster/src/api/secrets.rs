@@ -5,7 +5,6 @@ use super::{Answer, caller};
 use crate::access::Caller;
 use crate::audit::{only, record_for};
 use crate::barn::Transaction;
-use crate::cluster::status;
 use crate::records::secret_key;
 use crate::secrets::GENERATED;
 use runi_api::v1 as api;
@@ -29,7 +28,7 @@ impl ClusterService {
             return Err(Status::invalid_argument("a secret has a herd and a name of letters, digits, `-`, `_` and `.`, and a value"));
         }
         self.0.require(&caller, Permission::WriteSecrets, &herd).await?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         let warnings = self.unknown_herds(&caller, std::slice::from_ref(&herd))?;
         Ok(warnings.answer(self.0.set_secret(&herd, &name, &value, &caller.name, &caller.name).await?))
     }
@@ -37,8 +36,8 @@ impl ClusterService {
     /// The secret, if the caller may change the secrets of its herd.
     async fn known_secret(&self, caller: &Caller, herd: &str, name: &str) -> Result<api::Secret, Status> {
         self.0.require(caller, Permission::WriteSecrets, herd).await?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        let known = self.0.secrets(herd).map_err(status)?.into_iter().find(|secret| secret.name == name);
+        self.0.barn.catch_up().await?;
+        let known = self.0.secrets(herd)?.into_iter().find(|secret| secret.name == name);
         known.ok_or_else(|| Status::not_found(format!("there is no secret `{herd}/{name}`")))
     }
 
@@ -60,8 +59,8 @@ impl ClusterService {
 
     pub(super) async fn secrets(&self, request: Request<api::ListSecretsRequest>) -> Answer<api::ListSecretsResponse> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        let secrets = self.0.secrets(&request.into_inner().herd).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let secrets = self.0.secrets(&request.into_inner().herd)?;
         let mut kept = Vec::new();
         for secret in secrets {
             if self.can(&caller, Permission::ReadSecrets, &secret.herd)? {
@@ -79,8 +78,8 @@ impl ClusterService {
             return Err(Status::failed_precondition(lost(&herd, &name)));
         }
         let removal = Transaction::default().remove(secret_key(&herd, &name));
-        let removal = record_for(only(&herd), removal, &caller.name, format!("removed the secret `{herd}/{name}`")).map_err(status)?;
-        self.0.barn.commit(removal).await.map_err(status)?;
+        let removal = record_for(only(&herd), removal, &caller.name, format!("removed the secret `{herd}/{name}`"))?;
+        self.0.barn.commit(removal).await?;
         Ok(Response::new(secret))
     }
 }

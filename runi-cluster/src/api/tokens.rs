@@ -4,7 +4,6 @@ use super::accounts::{check_signing_key, permissions};
 use super::people::ClusterService;
 use super::{Answer, caller, is_name};
 use crate::audit::MAX_CHEAP;
-use crate::cluster::status;
 use crate::tidy::DAY;
 use crate::tokens::Scope;
 use runi_api::v1 as api;
@@ -42,8 +41,8 @@ impl ClusterService {
         if self.0.count_record(&format!("tokens of {}", caller.name)).is_none() {
             return Err(Status::resource_exhausted(format!("an account can create {MAX_CHEAP} tokens in a minute; use one several times")));
         }
-        self.0.barn.catch_up().await.map_err(status)?;
-        if self.0.tokens_of(&caller).map_err(status)?.iter().filter(|token| token.account == caller.name).count() >= MAX_TOKENS {
+        self.0.barn.catch_up().await?;
+        if self.0.tokens_of(&caller)?.iter().filter(|token| token.account == caller.name).count() >= MAX_TOKENS {
             let message = format!("an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi auth revoke`");
             return Err(Status::resource_exhausted(message));
         }
@@ -53,14 +52,14 @@ impl ClusterService {
 
     pub(super) async fn tokens(&self, request: Request<api::ListTokensRequest>) -> Answer<api::ListTokensResponse> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
-        let tokens = self.0.tokens_of(&caller).map_err(status)?;
+        self.0.barn.catch_up().await?;
+        let tokens = self.0.tokens_of(&caller)?;
         Ok(Response::new(api::ListTokensResponse { tokens }))
     }
 
     pub(super) async fn end_token(&self, request: Request<api::RevokeTokenRequest>) -> Answer<api::Token> {
         let caller = caller(&request)?;
-        self.0.barn.catch_up().await.map_err(status)?;
+        self.0.barn.catch_up().await?;
         self.0.revoke(&caller, &request.into_inner().id).await.map(Response::new)
     }
 }

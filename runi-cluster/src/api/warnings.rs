@@ -2,10 +2,9 @@
 
 use super::people::ClusterService;
 use crate::access::Caller;
-use crate::cluster::status;
 use crate::deployment::Deployment;
 use crate::metrics::declared_herds;
-use crate::records::{ALL, DEPLOYMENTS, from_json};
+use crate::records::{DEPLOYMENTS, from_json};
 use crate::secrets::secret_scope;
 use runi_api::WARNING;
 use runi_lang::workspace::Permission;
@@ -41,7 +40,7 @@ impl ClusterService {
             .collect();
         let mut warnings = Vec::new();
         for (herd, name) in needed {
-            if self.can(caller, Permission::ReadSecrets, herd)? && self.0.secret_value(herd, name).map_err(status)?.is_none() {
+            if self.can(caller, Permission::ReadSecrets, herd)? && self.0.secret_value(herd, name)?.is_none() {
                 warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi secret set {herd}/{name}` stores it"));
             }
         }
@@ -51,14 +50,14 @@ impl ClusterService {
 
     /// Has a warning for each of these herds that no applied workspace has. A herd in which the caller may read nothing looks the same.
     pub(super) fn unknown_herds(&self, caller: &Caller, herds: &[String]) -> Result<Warnings, Status> {
-        let mut known: BTreeSet<String> = declared_herds(&self.0.barn).map_err(status)?.into_keys().collect();
+        let mut known: BTreeSet<String> = declared_herds(&self.0.barn)?.into_keys().collect();
         let is_visible = |herd: &String| Permission::READ.iter().any(|permission| self.can(caller, *permission, herd).unwrap_or(false));
         if herds.iter().all(|herd| known.contains(herd) && is_visible(herd)) {
             return Ok(Warnings::default());
         }
         // No file declares the herd of scenarios that name none.
-        for entry in self.0.barn.list(DEPLOYMENTS, "", ALL).map_err(status)?.0 {
-            known.extend(from_json::<Deployment>(&entry).map_err(status)?.scenarios.into_values().map(|deployed| deployed.herd));
+        for entry in self.0.barn.all(DEPLOYMENTS)? {
+            known.extend(from_json::<Deployment>(&entry)?.scenarios.into_values().map(|deployed| deployed.herd));
         }
         known.retain(is_visible);
         let seen = if caller.is_admin { "" } else { " that you can see" };

@@ -1,7 +1,7 @@
 //! The latest changes, for those who watch keys. They are only in memory: whoever has missed some reads the keys again.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use tokio::sync::watch;
 
 /// How many bytes of changes are kept.
@@ -43,7 +43,7 @@ impl History {
 
     /// Forgets everything, because the state was replaced by a copy.
     pub(super) fn restart(&self, revision: u64) {
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Kept { events: VecDeque::new(), start: revision, size: 0 };
+        *runi_model::lock(&self.kept) = Kept { events: VecDeque::new(), start: revision, size: 0 };
         self.revision.send_replace(revision);
     }
 
@@ -52,7 +52,7 @@ impl History {
             return;
         }
         {
-            let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = runi_model::lock(&self.kept);
             kept.size += events.iter().map(Event::size).sum::<usize>();
             kept.events.extend(events);
             while kept.size > CAPACITY {
@@ -66,7 +66,7 @@ impl History {
 
     /// The changes after a revision to keys that begin with `prefix`. `None` if some are not kept any more.
     pub(super) fn after(&self, revision: u64, prefix: &str) -> Option<Vec<Event>> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = runi_model::lock(&self.kept);
         if revision < kept.start {
             return None;
         }

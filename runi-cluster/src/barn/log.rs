@@ -12,7 +12,7 @@ use raft_log::codeq::{Decode, Encode};
 use std::io::{self, Read, Write};
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -148,7 +148,7 @@ impl Log {
     }
 
     fn lock(&self) -> MutexGuard<'_, raft_log::RaftLog<Stored>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.entries)
     }
 
     /// Makes a change, and returns after it has reached the disk.

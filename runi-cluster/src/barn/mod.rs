@@ -263,6 +263,14 @@ impl Barn {
         Ok(self.state.list(prefix, after, limit)?)
     }
 
+    /// All entries whose keys begin with `prefix`, in the order of their keys.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub(crate) fn all(&self, prefix: &str) -> Result<Vec<Entry>, BarnError> {
+        Ok(self.list(prefix, "", usize::MAX)?.0)
+    }
+
     /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty `before` stands for the end.
     ///
     /// # Errors

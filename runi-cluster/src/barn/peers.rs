@@ -22,7 +22,7 @@ use runi_api::MAX_MESSAGE;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -122,11 +122,11 @@ pub(super) struct Addresses(Arc<Mutex<BTreeMap<u64, String>>>);
 
 impl Addresses {
     pub(super) fn set(&self, id: u64, address: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, address.to_owned());
+        runi_model::lock(&self.0).insert(id, address.to_owned());
     }
 
     fn get(&self, id: u64) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        runi_model::lock(&self.0).get(&id).cloned()
     }
 }
 

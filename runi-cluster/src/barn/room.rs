@@ -7,7 +7,7 @@ use super::{Barn, BarnError, Transaction};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -28,7 +28,7 @@ pub(super) enum Room {
 
 impl Barn {
     fn rooms(&self) -> MutexGuard<'_, BTreeMap<u64, Room>> {
-        self.rooms.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.rooms)
     }
 
     /// Whether the others may change the state without this member, because its disk is full.

@@ -6,8 +6,7 @@ use super::peers::{
     unavailable,
 };
 use super::snapshot::SnapshotFile;
-use super::{Raft, Types, other};
-use crate::cluster::status;
+use super::{BarnError, Raft, Types, other};
 use crate::format;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -128,7 +127,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for MemberService {
         let sent = request.headers().get(SENT_FORMAT).and_then(|format| format.to_str().ok()?.parse().ok());
         Box::pin(async move {
             if let Err(newer) = format::check(sent.unwrap_or_default(), "the message") {
-                return Ok(status(newer.into()).into_http());
+                return Ok(Status::from(BarnError::from(newer)).into_http());
             }
             if !is_own {
                 return Ok(Status::failed_precondition("this is another member").into_http());

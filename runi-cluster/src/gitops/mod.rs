@@ -12,7 +12,7 @@ pub(crate) use git::check_settings;
 
 use crate::barn::{Barn, BarnError};
 use crate::cluster::Cluster;
-use crate::records::{ALL, PROPOSALS, REPOSITORIES, message, repository_key};
+use crate::records::{PROPOSALS, REPOSITORIES, message, repository_key};
 use futures::future::BoxFuture;
 use runi_api::v1::Repository;
 use runi_api::v1::progress::State;
@@ -60,7 +60,7 @@ pub(crate) fn short(commit: &str) -> &str {
 }
 
 pub(crate) fn all(barn: &Barn) -> Result<Vec<Repository>, BarnError> {
-    barn.list(REPOSITORIES, "", ALL)?.0.iter().map(message).collect()
+    barn.all(REPOSITORIES)?.iter().map(message).collect()
 }
 
 /// A repository, and its revision.

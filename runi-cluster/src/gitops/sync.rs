@@ -5,7 +5,6 @@ use super::{Follower, short, stored};
 use crate::access::Caller;
 use crate::api::{Applied, ClusterService, Origin, STALE};
 use crate::barn::Transaction;
-use crate::cluster::status;
 use crate::deployment::{Deployment, Fetched};
 use crate::records::{deployment_key, json, repository_key};
 use bytes::Bytes;
@@ -43,8 +42,8 @@ impl Follower {
     /// An error means that the cluster was busy with something else, and nothing is stored.
     pub(super) async fn sync(&self, key: &str) -> Result<(), Status> {
         let barn = &self.cluster.barn;
-        barn.catch_up().await.map_err(status)?;
-        let Some((repository, _)) = stored(barn, key).map_err(status)? else { return Ok(()) };
+        barn.catch_up().await?;
+        let Some((repository, _)) = stored(barn, key)? else { return Ok(()) };
         let mut progress = repository.progress.clone().unwrap_or_default();
         match self.advance(&repository, &mut progress).await {
             Ok(()) => {}
@@ -54,7 +53,7 @@ impl Follower {
         // Most looks find nothing new, and a plan stores its own progress.
         while repository.progress.as_ref() != Some(&progress)
             && let Some(transaction) = self.report(&repository, &progress)?
-            && !barn.commit(transaction).await.map_err(status)?.committed
+            && !barn.commit(transaction).await?.committed
         {}
         Ok(())
     }
@@ -62,7 +61,7 @@ impl Follower {
     /// Stores progress. `None` if the repository was removed since it was read, or if other progress was stored, such as by another leader.
     fn report(&self, read: &Repository, progress: &Progress) -> Result<Option<Transaction>, Status> {
         let key = repository_key(&read.workspace, &read.environment);
-        let found = stored(&self.cluster.barn, &key).map_err(status)?;
+        let found = stored(&self.cluster.barn, &key)?;
         let Some((mut now, revision)) = found.filter(|(now, _)| now.id == read.id && now.progress == read.progress) else {
             return Ok(None);
         };
@@ -81,7 +80,7 @@ impl Follower {
         let is_asked = std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
         runi_state::create_private_directory(&self.directory)?;
         let directory = tempfile::tempdir_in(&self.directory)?;
-        let secret = repository.secret.split_once('/').map(|(herd, name)| cluster.secret_value(herd, name)).transpose().map_err(status)?;
+        let secret = repository.secret.split_once('/').map(|(herd, name)| cluster.secret_value(herd, name)).transpose()?;
         let remote = Remote::new(repository, directory.path(), secret.iter().flatten().next().map(|value| value.as_slice()));
         let head = match secret {
             Some(None) => Err("its secret was removed; `runi secret set` stores it again".to_owned()),
@@ -90,13 +89,13 @@ impl Follower {
         let Some(head) = reached(head, progress) else { return Ok(()) };
         let running = self.running(repository)?;
         if head == progress.head && !is_asked && progress.state() != State::Waiting {
-            // A rollback has to last until somebody has mended the branch.
+            // A rollback has to last until somebody has corrected the branch.
             if progress.state() == State::Applied && running != progress.deployed {
                 diverge(repository, progress);
             }
             return Ok(());
         }
-        if head != progress.head || running != progress.deployed || cluster.stored_artifact(&progress.artifact).map_err(status)?.is_none() {
+        if head != progress.head || running != progress.deployed || cluster.stored_artifact(&progress.artifact)?.is_none() {
             let fetched = remote.fetch().await;
             // Otherwise, each look would download all of this again.
             if fetched.as_ref().is_err_and(|reason| reason == TOO_LARGE) {
@@ -113,7 +112,7 @@ impl Follower {
                 return Ok(());
             }
             // After a rollback, the commits up to `applied` are new again.
-            let since = cluster.stored_artifact(&progress.deployed).map_err(status)?.map(|stored| stored.commit).unwrap_or_default();
+            let since = cluster.stored_artifact(&progress.deployed)?.map(|stored| stored.commit).unwrap_or_default();
             progress.authors = remote.authors(&head, &since).await.map_err(Status::internal)?;
             match self.build(repository, progress, directory.path()).await {
                 Ok(artifact) => progress.artifact = artifact,
@@ -135,13 +134,13 @@ impl Follower {
     /// The digest of the artifact that runs. Empty if there is none.
     fn running(&self, repository: &Repository) -> Result<String, Status> {
         let key = deployment_key(&repository.workspace, &repository.environment);
-        Ok(json::<Deployment>(&self.cluster.barn, &key).map_err(status)?.map(|(deployment, _)| deployment.artifact).unwrap_or_default())
+        Ok(json::<Deployment>(&self.cluster.barn, &key)?.map(|(deployment, _)| deployment.artifact).unwrap_or_default())
     }
 
     /// What the account of a repository may do at the moment.
     fn account(&self, repository: &Repository) -> Result<Caller, Status> {
         let message = format!("the account `{}` was removed; add the repository again with `--as ACCOUNT`", repository.account);
-        self.cluster.caller(&repository.account).map_err(status)?.ok_or_else(|| Status::permission_denied(message))
+        self.cluster.caller(&repository.account)?.ok_or_else(|| Status::permission_denied(message))
     }
 
     /// Builds, tests and stores the artifact of the newest commit, and returns its digest.
@@ -151,7 +150,7 @@ impl Follower {
         let mut arguments = vec!["gitops".to_owned(), "build".to_owned(), progress.head.clone(), format!("--url={url}")];
         arguments.extend([format!("--path={}", repository.directory), format!("--workspace={workspace}"), format!("--env={environment}")]);
         for (name, digest) in [("running", &progress.deployed), ("accepted", &progress.accepted)] {
-            if let Some(archive) = self.cluster.archive(digest).map_err(status)? {
+            if let Some(archive) = self.cluster.archive(digest)? {
                 tokio::fs::write(directory.join(format!("{name}.tar")), archive).await?;
                 arguments.push(format!("--{name}={name}.tar"));
             }

@@ -8,7 +8,6 @@ mod openapi;
 use crate::access::Caller;
 use crate::api::{IDEMPOTENCY_KEY, TRACEPARENT};
 use crate::artifacts::blocking;
-use crate::cluster::status;
 use crate::server::{Services, grpc};
 use crate::{metrics, run_tokens};
 use bytes::{Buf, BufMut};
@@ -120,7 +119,7 @@ pub(crate) async fn answer(services: Services, request: Request<Body>) -> Respon
         run_tokens::DISCOVERY => {
             return match services.cluster.issuer() {
                 Ok(issuer) => document(StatusCode::OK, &run_tokens::discovery(&issuer)),
-                Err(error) => refuse(&status(error)),
+                Err(error) => refuse(&Status::from(error)),
             };
         }
         run_tokens::KEYS => return document(StatusCode::OK, &services.cluster.run_tokens.keys()),
@@ -132,7 +131,7 @@ pub(crate) async fn answer(services: Services, request: Request<Body>) -> Respon
 
 async fn scrape(services: Services, request: Request<Body>) -> Result<Response<Body>, Status> {
     let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
-    let text = blocking(move || metrics::scrape(&services.cluster, &caller).map_err(status)).await?;
+    let text = blocking(move || metrics::scrape(&services.cluster, &caller).map_err(Status::from)).await?;
     let mut response = Response::new(Body::new(Full::from(text)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(runi_telemetry::metrics::CONTENT_TYPE));
     Ok(response)

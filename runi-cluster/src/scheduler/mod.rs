@@ -35,7 +35,7 @@ impl Amount {
 
 impl std::fmt::Display for Amount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} cores and {} MB", self.0 as f64 / 1000.0, self.1 >> 20)
+        write!(f, "{} {} and {} MB", self.0 as f64 / 1000.0, if self.0 == 1000 { "core" } else { "cores" }, self.1 >> 20)
     }
 }
 

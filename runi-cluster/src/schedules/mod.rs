@@ -14,7 +14,7 @@ pub(crate) use state::State;
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::{Cluster, encode};
 use crate::deployment::Deployment;
-use crate::records::{self, ALL, DEPLOYMENTS, ENDED, QUEUE, RUNS, SCHEDULES, deployment_key, from_json, has_ended, json};
+use crate::records::{self, DEPLOYMENTS, ENDED, QUEUE, RUNS, SCHEDULES, deployment_key, from_json, has_ended, json};
 use crate::records::{latest_key, put_run, run_key, schedule_prefix};
 use crate::runs::{cancel, seconds_now};
 use advance::{Runs, advance};
@@ -92,7 +92,7 @@ impl Deployments {
     pub(crate) fn update(&mut self, barn: &Barn) -> Result<(), BarnError> {
         let revision = *barn.revisions().borrow();
         if self.read_at.and_then(|seen| barn.changes(seen, DEPLOYMENTS)).is_none_or(|changes| !changes.is_empty()) {
-            let entries = barn.list(DEPLOYMENTS, "", ALL)?.0.into_iter();
+            let entries = barn.all(DEPLOYMENTS)?.into_iter();
             self.all =
                 entries.map(|entry| Ok((entry.key.clone(), (from_json(&entry)?, entry.revision)))).collect::<Result<_, BarnError>>()?;
         }
@@ -112,9 +112,9 @@ struct Prepared {
 fn prepare(barn: &Barn, deployments: &mut Deployments, now: i64) -> Result<Vec<Prepared>, BarnError> {
     deployments.update(barn)?;
     // The order matters. If somebody else starts runs meanwhile, the revision of their state is outdated. A run that ends meanwhile is in both lists.
-    let stored = barn.list(SCHEDULES, "", ALL)?.0;
+    let stored = barn.all(SCHEDULES)?;
     let queue = if stored.is_empty() { Vec::new() } else { records::queue(barn)? };
-    let mut ends = barn.list(ENDED, "", ALL)?.0;
+    let mut ends = barn.all(ENDED)?;
     ends.sort_by_key(|end| end.revision);
     let mut ids = records::new_ids(barn, RUNS)?;
     let (mut ended, mut rest): (BTreeMap<String, Vec<(Run, u64)>>, _) = (BTreeMap::new(), Transaction::default());
@@ -237,7 +237,7 @@ pub(crate) fn describe(barn: &Barn, deployment: &Deployment, now: i64) -> Result
 pub(crate) fn states(barn: &Barn, workspace: &str, environment: &str) -> Result<BTreeMap<String, State>, BarnError> {
     let prefix = schedule_prefix(workspace, environment);
     let state = |entry: &Entry| Ok((entry.key.strip_prefix(&prefix).unwrap_or_default().to_owned(), from_json(entry)?));
-    barn.list(&prefix, "", ALL)?.0.iter().map(state).collect()
+    barn.all(&prefix)?.iter().map(state).collect()
 }
 
 /// What has become of the last run of a scenario, unless it has succeeded.

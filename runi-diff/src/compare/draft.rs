@@ -56,7 +56,7 @@ fn contract_draft(
     settings: &CompatibilitySettings,
     make_engine: MakeEngine<'_>,
 ) -> Option<Draft> {
-    let item = Item { kind: ItemKind::Contract, name: name.to_owned() };
+    let item = Item::contract(name);
     let contracts = [before, after].map(|parsed| parsed.contracts.get(name).cloned());
     let (status, changes) = match &contracts {
         [Some(old), Some(new)] => {
@@ -121,13 +121,7 @@ fn feature_files(parsed: &ParsedFiles) -> Vec<(&str, &FeatureFile)> {
 
 /// The paths of all scenarios and reusable steps.
 fn paths_by_item(parsed: &ParsedFiles) -> BTreeMap<Item, Arc<str>> {
-    let mut paths = BTreeMap::new();
-    for (path, feature) in &parsed.features {
-        let scenarios = feature.scenarios.iter().map(|scenario| (ItemKind::Scenario, scenario.name.value.clone()));
-        let steps = feature.steps.iter().map(|step| (ItemKind::Step, step.display_name()));
-        paths.extend(scenarios.chain(steps).map(|(kind, name)| (Item { kind, name }, Arc::clone(path))));
-    }
-    paths
+    parsed.features.iter().flat_map(|(path, feature)| Item::all_in(feature).map(move |item| (item, Arc::clone(path)))).collect()
 }
 
 /// The `@accept` tags of a scenario or step. `None` if this version does not have the item.

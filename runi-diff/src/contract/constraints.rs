@@ -2,6 +2,7 @@
 
 use super::Comparison;
 use super::bounds::{Bounds, Move, compare_numbers};
+use super::keys::primary_key;
 use super::pattern::{self, Difference};
 use crate::text::code_or_unset;
 use runi_model::compatibility::Verdict::{Compatible, Review};
@@ -38,7 +39,7 @@ fn required(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     let kind = |field: &Field| if field.is_required() { "required" } else { "required as part of the key" };
     // The strictest policy decides.
     let policy = |contract: &Contract, field: &Field, in_key: bool| {
-        let policies = [field.rules.required, in_key.then(|| key_policy(contract))];
+        let policies = [field.rules.required, in_key.then(|| primary_key(contract)?.on_fail)];
         policies.into_iter().flatten().map(|policy| policy.unwrap_or(contract.on_fail)).max()
     };
     match (old.is_required() || old_in_key, new.is_required() || new_in_key) {
@@ -55,11 +56,6 @@ fn required(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
         }
         _ => {}
     }
-}
-
-/// The policy of the contract's `@key`.
-fn key_policy(contract: &Contract) -> Option<OnFail> {
-    contract.keys.iter().find(|key| key.primary)?.on_fail
 }
 
 fn ranges(cx: &mut Comparison<'_>, old: &Field, new: &Field) {

@@ -21,7 +21,7 @@ fn written(columns: &[String]) -> String {
     format!("`({})`", columns.join(", "))
 }
 
-fn primary_key(contract: &Contract) -> Option<&Key> {
+pub(super) fn primary_key(contract: &Contract) -> Option<&Key> {
     contract.keys.iter().find(|key| key.primary)
 }
 

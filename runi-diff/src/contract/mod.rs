@@ -22,7 +22,7 @@ pub(super) use governance::compare_masks;
 pub(super) use tags::{ModeChange, compare_modes, describe_accept};
 pub(super) use type_text::find_nested_field;
 
-use super::change::{Change, FileSpan, Item, ItemKind};
+use super::change::{Change, FileSpan, Item};
 use runi_lang::ast::Spans;
 use runi_model::compatibility::rules;
 use runi_model::compatibility::{Rule, Verdict};
@@ -86,7 +86,7 @@ pub fn compare_located(old: &LocatedContract<'_>, new: &LocatedContract<'_>, mak
 /// The change for a contract that only the new version has.
 #[must_use]
 pub fn added(new: &LocatedContract<'_>) -> Change {
-    let item = item(new.contract);
+    let item = Item::contract(&new.contract.name);
     let mut change = Change::new(&rules::X004, &item, "", format!("contract `{}` was added", item.name));
     change.after = new.span("");
     change
@@ -95,14 +95,10 @@ pub fn added(new: &LocatedContract<'_>) -> Change {
 /// The change for a contract that only the old version has.
 #[must_use]
 pub fn removed(old: &LocatedContract<'_>) -> Change {
-    let item = item(old.contract);
+    let item = Item::contract(&old.contract.name);
     let mut change = Change::new(&rules::X001, &item, "", format!("contract `{}` was removed", item.name));
     change.before = old.span("");
     change
-}
-
-fn item(contract: &Contract) -> Item {
-    Item { kind: ItemKind::Contract, name: contract.name.clone() }
 }
 
 struct Comparison<'a> {
@@ -117,7 +113,8 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     fn new(old: LocatedContract<'a>, new: LocatedContract<'a>, make_engine: MakeEngine<'a>) -> Self {
-        Self { old, new, make_engine, item: item(new.contract), renamed: declared_renames(old.contract, new.contract), changes: Vec::new() }
+        let (item, renamed) = (Item::contract(&new.contract.name), declared_renames(old.contract, new.contract));
+        Self { old, new, make_engine, item, renamed, changes: Vec::new() }
     }
 
     /// Adds a change. The returned builder sets its optional parts.

@@ -8,7 +8,7 @@ use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks};
 use super::sql::{SqlContext, Views, relate};
 use super::{Comparison, column_order, new_columns, shorten};
-use crate::change::{Item, ItemKind};
+use crate::change::Item;
 use crate::impact::has_impact;
 use crate::text::{base_name, listed};
 use runi_lang::ast::{Action, DoBlock, Spanned, Sql, StepBody, TitledSql};
@@ -133,7 +133,7 @@ impl<'a> Pipelines<'a> {
         let ((old_rest, old_body), (new_rest, new_body)) = (without_body(old), without_body(new));
         let mut changes = changed_fields(&old_rest, &new_rest);
         if old_body != new_body {
-            let item = Item { kind: ItemKind::Scenario, name: String::new() };
+            let item = Item::scenario("");
             let mut cx = Comparison::new(self.engine, item, ["", ""]);
             cx.renamed.clone_from(&self.renamed);
             let (before, after) = (NodeSchemas::new(self.old, old), NodeSchemas::new(self.new, new));

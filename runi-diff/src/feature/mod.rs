@@ -38,7 +38,7 @@ pub(super) use compiled::{Difference, differences, with_new_plugins};
 pub(super) use matching::{earlier_nodes, earlier_sinks};
 pub(super) use privacy::{describe_mask, has_other_key, is_weaker};
 
-use super::change::{Change, FileSpan, Item, ItemKind};
+use super::change::{Change, FileSpan, Item};
 use super::contract::describe_accept;
 use super::text::shortened;
 use runi_lang::ast::{FeatureFile, Scenario, Spanned, StepDef};
@@ -126,8 +126,7 @@ impl<'a> Comparison<'a> {
 pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngine) -> Vec<Change> {
     let mut changes = Vec::new();
     let (old_scenarios, new_scenarios) = (scenarios(before), scenarios(after));
-    let comparison =
-        |scenario: &Scenario, paths| Comparison::new(engine, Item { kind: ItemKind::Scenario, name: scenario.name.value.clone() }, paths);
+    let comparison = |scenario: &Scenario, paths| Comparison::new(engine, Item::scenario(&scenario.name.value), paths);
     for (slug, old) in &old_scenarios {
         let Some(new) = new_scenarios.get(slug) else {
             let mut cx = comparison(old.value, [old.path, ""]);

@@ -6,7 +6,9 @@ use super::sql::{SqlContext, Views};
 use super::{Comparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
 use runi_lang::ast::{Action, Scenario, Source, Spanned, StepBody, StepUse, Window};
-use runi_model::compatibility::rules::{V026, V027, V028, W003, W004, W005, W010, W011, W012, W013, W014, W015, W016, W018, W019, W020};
+use runi_model::compatibility::rules::{
+    V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019, W020,
+};
 use runi_model::ir::{Node, NodeKind, Pipeline};
 use runi_model::scalar::Duration;
 use runi_model::schema::Schema;
@@ -14,6 +16,7 @@ use runi_model::sql::token_form;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+    let known = cx.changes.len();
     grouping(cx, old, new);
     super::accepts(cx, &old.accepted, &new.accepted);
     sources(cx, old, new);
@@ -21,6 +24,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     interval(cx, old, new);
     schedule(cx, old, new);
     steps(cx, old, new);
+    lost_state(cx, known);
     checks(cx, old, new);
     let matched = sinks::compare(cx, old, new);
     verification::compare(cx, old, new);
@@ -119,6 +123,26 @@ fn window(cx: &mut Comparison<'_>, old: Option<&Window>, new: Option<&Window>) {
         _ => return,
     };
     cx.report(&W014, "", message, old.map(|window| window.range), new.map(|window| window.range));
+}
+
+/// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin at `first`.
+fn lost_state(cx: &mut Comparison<'_>, first: usize) {
+    let [Some(old), Some(new)] = cx.plans else { return };
+    let Some(stream) = &old.stream else { return };
+    let places = |plan: &Pipeline| -> BTreeSet<String> {
+        let is_endless = |node: &Node| plan.stream.iter().flat_map(|stream| &stream.sources).any(|source| source.name == node.name);
+        plan.sources().filter(|(node, _)| is_endless(node)).map(|(_, source)| source.location.path.clone()).collect()
+    };
+    let causes = match &new.stream {
+        Some(now) if places(new).is_subset(&places(old)) && now.shape() == stream.shape() => return,
+        Some(_) if places(new).is_subset(&places(old)) => [W014.id, W009.id],
+        _ => [W010.id, W011.id],
+    };
+    let changes = cx.changes.get_mut(first..).unwrap_or_default();
+    let cause = causes.iter().find_map(|id| changes.iter().position(|change| change.rule.id == *id));
+    if let Some(change) = cause.and_then(|at| changes.get_mut(at)) {
+        change.message.push_str("; if the stream has written rows, it stops with E1802 until it gets `--accept-gaps`");
+    }
 }
 
 fn interval(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {

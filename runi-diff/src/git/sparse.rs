@@ -4,7 +4,7 @@ use super::dir::DirReader;
 use super::error::GitError;
 use super::odb::Odb;
 use super::repository::Repository;
-use super::tree::read_workspace_file;
+use super::tree::{file_stat, read_workspace_file};
 use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::files::{Entry, FileTree, Scope, Stat};
 use runi_lang::workspace::manifest;
@@ -41,18 +41,11 @@ impl Repository {
     }
 }
 
-impl SparseWorkingCopy {
-    fn blob_stat(&self, id: gix::ObjectId) -> Stat {
-        // A missing blob has size 0 here. Reading it returns the error.
-        Stat { size: self.odb.blob_size(id).ok().flatten().unwrap_or_default(), modified_ns: 0, is_dir: false }
-    }
-}
-
 impl FileTree for SparseWorkingCopy {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let mut entries = self.disk.list(scope)?;
         let entry = |(path, id): (&Arc<str>, &gix::ObjectId)| {
-            Some(Entry { path: Arc::clone(path), role: scope.role(path)?, stat: self.blob_stat(*id) })
+            Some(Entry { path: Arc::clone(path), role: scope.role(path)?, stat: file_stat(&self.odb, *id) })
         };
         entries.extend(self.sparse_files.iter().filter_map(entry));
         entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
@@ -67,7 +60,7 @@ impl FileTree for SparseWorkingCopy {
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
-        self.sparse_files.get(path).map_or_else(|| self.disk.stat(path), |id| Some(self.blob_stat(*id)))
+        self.sparse_files.get(path).map_or_else(|| self.disk.stat(path), |id| Some(file_stat(&self.odb, *id)))
     }
 
     fn names(&self, dir: &str) -> Vec<String> {

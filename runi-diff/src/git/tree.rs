@@ -107,11 +107,11 @@ impl GitTree {
         found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
     }
+}
 
-    fn file_stat(&self, id: gix::ObjectId) -> Stat {
-        // A missing blob has size 0 here. Reading it returns the error.
-        Stat { size: self.dirs.odb.blob_size(id).ok().flatten().unwrap_or_default(), modified_ns: 0, is_dir: false }
-    }
+/// A missing blob has size 0 here. Reading it returns the error.
+pub(super) fn file_stat(odb: &Odb, id: gix::ObjectId) -> Stat {
+    Stat { size: odb.blob_size(id).ok().flatten().unwrap_or_default(), modified_ns: 0, is_dir: false }
 }
 
 /// The content of a workspace file.
@@ -129,7 +129,8 @@ pub(super) fn read_workspace_file(odb: &Odb, id: gix::ObjectId) -> io::Result<Ve
 
 impl FileTree for GitTree {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
-        Ok(self.files(scope)?.into_par_iter().map(|(path, role, id)| Entry { path, role, stat: self.file_stat(id) }).collect())
+        let files = self.files(scope)?;
+        Ok(files.into_par_iter().map(|(path, role, id)| Entry { path, role, stat: file_stat(&self.dirs.odb, id) }).collect())
     }
 
     fn paths(&self, scope: &Scope) -> io::Result<Vec<Arc<str>>> {
@@ -159,7 +160,7 @@ impl FileTree for GitTree {
 
     fn stat(&self, path: &str) -> Option<Stat> {
         match self.snapshot.find(&self.dirs, path).ok()?? {
-            TreeEntry::File(id) => Some(self.file_stat(id)),
+            TreeEntry::File(id) => Some(file_stat(&self.dirs.odb, id)),
             TreeEntry::Dir(_) | TreeEntry::Submodule => Some(Stat { size: 0, modified_ns: 0, is_dir: true }),
             TreeEntry::Link => None,
         }

@@ -1,6 +1,6 @@
 //! Finds what a change affects, depending on the kind of the change.
 
-use super::{ColumnsToFollow, ImpactIndex, flow, own_lineage, sorted, whole_columns};
+use super::{ColumnsToFollow, ImpactIndex, sorted, whole_columns};
 use crate::change::{Change, ItemKind};
 use crate::finding::Hit;
 use crate::text::base_name;
@@ -125,17 +125,12 @@ impl ImpactIndex<'_> {
 
     /// The places that use some of the columns which a step computes, or all if `columns` is empty.
     fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<Hit> {
-        let mut hits = BTreeSet::new();
-        let mut start = ColumnsToFollow::new();
+        let mut nodes = Vec::new();
         for (plan_index, plan) in self.own_plans().filter(|(_, plan)| plan.pipeline.scenario == scenario) {
-            for (index, node) in plan.pipeline.nodes.iter().enumerate().filter(|(_, node)| node.name == name) {
-                hits.insert(self.hit(plan, &node.origin, base_name(&node.name), "", 0));
-                let computed = flow::computed_columns(node).into_iter().filter(|column| columns.is_empty() || columns.contains(column));
-                start.entry(plan_index).or_default().insert(index, own_lineage(computed));
-            }
+            let named = plan.pipeline.nodes.iter().enumerate().filter(|(_, node)| node.name == name);
+            nodes.extend(named.map(|(index, _)| (plan_index, index)));
         }
-        self.follow(start, false, 0, &mut hits);
-        sorted(hits)
+        self.node_hits(nodes.into_iter(), columns)
     }
 }
 

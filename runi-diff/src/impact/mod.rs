@@ -163,8 +163,7 @@ impl<'a> ImpactIndex<'a> {
         }
         // Other sources may reference these columns in their contracts.
         for (_, plan) in self.own_plans() {
-            for node in &plan.pipeline.nodes {
-                let NodeKind::Source(source) = &node.kind else { continue };
+            for (node, source) in plan.pipeline.sources() {
                 for reference in source.contract.iter().flat_map(|binding| &binding.contract.references) {
                     if reference.contract == contract && columns.iter().any(|column| is_column_or_part(column, &reference.target)) {
                         hits.insert(self.hit(plan, &node.origin, &node.name, &reference.target, 0));
@@ -179,9 +178,14 @@ impl<'a> ImpactIndex<'a> {
     /// The places that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
     #[must_use]
     pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<Hit> {
+        self.node_hits(self.by_step.get(step).into_iter().flatten().copied(), columns)
+    }
+
+    /// These nodes, and the places that use the columns which they compute. `columns` limits the latter, if not empty.
+    fn node_hits(&self, nodes: impl Iterator<Item = PlanPosition>, columns: &[String]) -> Vec<Hit> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();
-        for position in self.by_step.get(step).into_iter().flatten().copied() {
+        for position in nodes {
             let Some((plan, node)) = self.node(position) else { continue };
             hits.insert(self.hit(plan, &node.origin, base_name(&node.name), "", 0));
             let computed = flow::computed_columns(node).into_iter().filter(|column| columns.is_empty() || columns.contains(column));

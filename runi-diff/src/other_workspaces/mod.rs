@@ -18,7 +18,7 @@ use super::side::Side;
 use crate::git::Repository;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::{search_incomplete, too_many_workspaces};
-use runi_model::ir::{NodeKind, Pipeline};
+use runi_model::ir::Pipeline;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use workspace::SearchedWorkspace;
@@ -70,8 +70,7 @@ impl WantedPaths {
         let mut wanted = Self::default();
         for pipeline in own {
             wanted.read.extend(pipeline.sinks.iter().filter_map(|sink| DataPath::new(directory, &sink.location.path)));
-            for node in &pipeline.nodes {
-                let NodeKind::Source(source) = &node.kind else { continue };
+            for (_, source) in pipeline.sources() {
                 let is_changed = source.contract.as_ref().is_some_and(|binding| contracts.contains(&binding.contract.name));
                 if let Some(path) = DataPath::new(directory, &source.location.path).filter(|_| is_changed) {
                     wanted.read.push(path.clone());

@@ -3,8 +3,9 @@
 use super::workspace::SearchedWorkspace;
 use crate::git::Repository;
 use runi_lang::workspace::manifest::{Manifest, PackageSource};
+use runi_model::path::normalized;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// The packages of a manifest that are workspaces of this repository: their names by directory.
 pub(super) fn find(manifest: &Manifest, repository: &Repository, workspaces: &BTreeSet<String>) -> BTreeMap<String, String> {
@@ -43,21 +44,6 @@ fn repository_directory(path: &Path, repository: &Repository) -> Option<String> 
     let inside = canonical.strip_prefix(&top).ok()?;
     let parts: Option<Vec<&str>> = inside.components().map(|part| part.as_os_str().to_str()).collect();
     Some(parts?.join("/"))
-}
-
-/// Resolves `..` and `.` in an absolute path.
-fn normalized(path: &Path) -> PathBuf {
-    let mut normalized = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::ParentDir => {
-                normalized.pop();
-            }
-            Component::CurDir => {}
-            part => normalized.push(part),
-        }
-    }
-    normalized
 }
 
 /// Gives each workspace its package's name, and makes the names unique.

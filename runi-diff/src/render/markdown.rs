@@ -70,8 +70,8 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
         comment.failures(),
         comment.errors(),
         comment.problems(),
-        comment.denied(),
-        comment.warned(),
+        comment.with_help(&Decision::Denied, "Denied"),
+        comment.with_help(&Decision::Warned, "To review"),
         comment.accepted(),
         comment.drift(),
         comment.impact(),
@@ -165,20 +165,13 @@ impl Comment<'_> {
         problem_list("Not compared", &self.diff.problems)
     }
 
-    fn denied(&self) -> String {
-        let findings = self.findings_with(&Decision::Denied);
+    /// The section for the findings with a decision, and what to do about them.
+    fn with_help(&self, decision: &Decision, title: &str) -> String {
+        let findings = self.findings_with(decision);
         if findings.is_empty() {
             return String::new();
         }
-        format!("\n#### Denied\n\n{}{}", self.table(&findings), help_list(&findings))
-    }
-
-    fn warned(&self) -> String {
-        let findings = self.findings_with(&Decision::Warned);
-        if findings.is_empty() {
-            return String::new();
-        }
-        format!("\n#### To review\n\n{}{}", self.table(&findings), help_list(&findings))
+        format!("\n#### {title}\n\n{}{}", self.table(&findings), help_list(&findings))
     }
 
     fn accepted(&self) -> String {
@@ -239,7 +232,7 @@ impl Comment<'_> {
         let mut body = "| Change | Scenario | Reads | Writes |\n|---|---|---|---|\n".to_owned();
         body.extend(rows.iter().take(MAX_ROWS).map(String::as_str));
         add_hidden_count(&mut body, rows.len());
-        collapsed(&format!("Affected scenarios ({})", plural(rows.len(), "place")), &body)
+        collapsed(&format!("Affected scenarios ({})", plural(rows.len() as u64, "place")), &body)
     }
 
     fn affected_place(&self, finding: &Finding, hit: &Hit) -> String {
@@ -318,7 +311,7 @@ impl Comment<'_> {
             };
             let scenarios: BTreeSet<(Option<&str>, &str)> =
                 finding.impact.iter().map(|hit| (hit.package.as_deref(), hit.scenario.as_str())).collect();
-            let affected = if scenarios.is_empty() { "–".to_owned() } else { plural(scenarios.len(), "scenario") };
+            let affected = if scenarios.is_empty() { "–".to_owned() } else { plural(scenarios.len() as u64, "scenario") };
             let evidence = describe_evidence(finding).first().map_or(String::new(), |evidence| format!("<br>{}", text(evidence)));
             let _ = writeln!(
                 out,

@@ -19,6 +19,7 @@ use super::report::{Diff, ItemDiff};
 use runi_model::compatibility::rules::X006;
 use runi_model::diagnostic::render::{LineIndex, Position};
 use runi_model::probe::{Method, Sample};
+use runi_model::text::plural;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,16 +132,16 @@ pub fn headline(diff: &Diff) -> Headline {
     let counts = DecisionCounts::new(diff);
     let mut parts = Vec::new();
     if counts.errors > 0 {
-        parts.push(format!("errors in {}", plural(counts.errors, "file")));
+        parts.push(format!("errors in {}", plural(counts.errors as u64, "file")));
     }
     if counts.denied > 0 {
-        parts.push(format!("{} denied", plural(counts.denied, "change")));
+        parts.push(format!("{} denied", plural(counts.denied as u64, "change")));
     }
     if counts.uncompared > 0 {
-        parts.push(format!("{} could not be compared", plural(counts.uncompared, "file")));
+        parts.push(format!("{} could not be compared", plural(counts.uncompared as u64, "file")));
     }
     if counts.denied == 0 && counts.warned > 0 {
-        parts.push(format!("{} to review", plural(counts.warned, "change")));
+        parts.push(format!("{} to review", plural(counts.warned as u64, "change")));
     }
     let mark = match (diff.is_denied(), parts.is_empty()) {
         (true, _) => "❌",
@@ -161,11 +162,6 @@ pub fn by_severity(diff: &Diff) -> Vec<&Finding> {
     let mut findings: Vec<&Finding> = diff.findings().collect();
     findings.sort_by_key(|finding| Reverse((finding.change.consumer.max(finding.change.producer), finding.bump)));
     findings
-}
-
-/// `1 file`, `2 files`.
-fn plural(number: usize, unit: &str) -> String {
-    format!("{number} {unit}{}", if number == 1 { "" } else { "s" })
 }
 
 /// `Contract.part`, or the item's name alone.

@@ -2,12 +2,12 @@
 
 use super::formats::has_format;
 use super::{Layers, Lowering, Rows, Rule, any_broken};
-use crate::Expressed;
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
-use crate::translate::{is_nested, literal, matches};
+use crate::translate::{is_float, is_nested, literal, matches};
+use crate::{Expressed, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
-use runi_model::ir::{Node, NodeKind};
+use runi_model::ir::{Node, SourceNode};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 
@@ -82,8 +82,8 @@ impl<'c> Checks<'c> {
 impl<'a> Lowering<'a> {
     /// The source against which references to a contract are checked.
     pub(super) fn source_with(&self, contract: &str) -> Option<&'a Node> {
-        let has_it = |node: &&Node| matches!(&node.kind, NodeKind::Source(source) if source.contract.as_ref().is_some_and(|it| it.contract.name == contract));
-        self.pipeline.nodes.iter().find(has_it)
+        let has_it = |source: &SourceNode| source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract);
+        self.pipeline.sources().find(|(_, source)| has_it(source)).map(|(node, _)| node)
     }
 
     /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text source: whether it was not null.
@@ -159,19 +159,10 @@ impl<'a> Lowering<'a> {
     }
 
     fn outside(&self, value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
-        let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
-        let mut parts: Vec<String> = is_float.then(|| format!("{value} = 'nan'")).into_iter().collect();
+        let mut parts: Vec<String> = is_float(ty).then(|| format!("{value} = 'nan'")).into_iter().collect();
         for (limit, op) in [(&range.min, "<"), (&range.max, ">")] {
-            let Some(limit) = limit.as_ref().map(|limit| limit.trim().trim_matches(['\'', '"'])) else { continue };
-            let limit = match ty {
-                // A cast would round the limit.
-                _ if ty.is_numeric() && !is_float => {
-                    let number = limit.replace('_', "");
-                    let is_plain = number.parse::<f64>().is_ok() && number.bytes().all(|byte| b"+-.0123456789".contains(&byte));
-                    is_plain.then_some(number).ok_or_else(|| format!("the limit `{limit}`"))?
-                }
-                _ => literal(self.dialect, Some(&limit.replace('_', "")), ty)?,
-            };
+            let Some(limit) = limit else { continue };
+            let limit = range_limit(limit, ty, |text| literal(self.dialect, Some(text), ty))?;
             parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "=" } else { "" }));
         }
         Ok(if parts.is_empty() { "false".to_owned() } else { parts.join(" or ") })

@@ -6,13 +6,12 @@ use super::{DELETED, Layers, Lowering, Output, OutputColumn, Rows, table_at};
 use crate::Expressed;
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
-use crate::translate::{Scope, Seen, cast};
+use crate::translate::{Scope, Seen, cast, is_float};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
 use runi_model::diagnostics::emit::MASK;
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
 use runi_model::schema::{Column, Schema};
-use runi_model::types::DataType;
 
 /// The columns of the quarantine, with their types.
 const QUARANTINE: [(&str, &str); 6] =
@@ -88,7 +87,7 @@ impl<'a> Lowering<'a> {
         let rows = Rows { name: format!("{stage}:valid"), schema, source: input.source };
         let record = self.record_of(&rows.schema, &node.sensitive);
         let mut finite = Checks::default();
-        for column in sink.columns.iter().filter(|column| matches!(column.ty, DataType::Float32 | DataType::Float64)) {
+        for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
             if matches!(sink.location.format, Format::Json { .. }) && !column.mask.as_ref().is_some_and(Mask::hides_infinity) {
                 finite.add(
                     format!("finite:{}", column.name),

@@ -10,7 +10,7 @@ use crate::{Expressed, check_source};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
-use runi_model::ir::{Format, Node, NodeKind, Route, SinkNode, SourceNode};
+use runi_model::ir::{Format, Node, Route, SinkNode, SourceNode};
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 
@@ -40,8 +40,7 @@ fn reads_as_written(source: &Format, sink: &Format) -> bool {
 impl<'a> Lowering<'a> {
     /// Lowers each source after those that it refers to.
     pub(super) fn sources(&mut self) -> Expressed<()> {
-        let as_source = |node: &'a Node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None };
-        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.nodes.iter().filter_map(as_source).collect();
+        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.at(&first.origin);
             let is_ready = |(_, source): &(&Node, &SourceNode)| {

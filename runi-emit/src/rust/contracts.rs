@@ -2,8 +2,9 @@
 
 use super::code::{self, Code, Names, text, texts};
 use super::sql::{expression, literal, name};
-use crate::Expressed;
 use crate::quote::{self, one_line};
+use crate::translate::is_float;
+use crate::{Expressed, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::name::snake_case;
@@ -134,19 +135,10 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<S
 }
 
 fn inside(value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
-    let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
-    let mut parts: Vec<String> = is_float.then(|| format!("not isnan({value})")).into_iter().collect();
+    let mut parts: Vec<String> = is_float(ty).then(|| format!("not isnan({value})")).into_iter().collect();
     for (limit, op) in [(&range.min, ">"), (&range.max, "<")] {
-        let Some(limit) = limit.as_ref().map(|limit| limit.trim().trim_matches(['\'', '"'])) else { continue };
-        let limit = match ty {
-            // A cast would round the limit.
-            _ if ty.is_numeric() && !is_float => {
-                let number = limit.replace('_', "");
-                let is_plain = number.parse::<f64>().is_ok() && number.bytes().all(|byte| b"+-.0123456789".contains(&byte));
-                is_plain.then_some(number).ok_or_else(|| format!("the limit `{limit}`"))?
-            }
-            _ => literal(Some(&limit.replace('_', "")), ty)?,
-        };
+        let Some(limit) = limit else { continue };
+        let limit = range_limit(limit, ty, |text| literal(Some(text), ty))?;
         parts.push(format!("{value} {op}{} {limit}", if range.exclusive { "" } else { "=" }));
     }
     Ok(if parts.is_empty() { "true".to_owned() } else { parts.join(" and ") })

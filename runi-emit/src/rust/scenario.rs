@@ -138,8 +138,7 @@ impl<'a> Writer<'a> {
 
     /// Reads each source after those that it refers to.
     fn sources(&mut self) -> Expressed<()> {
-        let as_source = |node: &'a Node| if let NodeKind::Source(source) = &node.kind { Some((node, source)) } else { None };
-        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.nodes.iter().filter_map(as_source).collect();
+        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.at(&first.origin);
             let is_open = |name: &str| open.iter().flat_map(|(_, source)| &source.contract).any(|binding| binding.contract.name == name);

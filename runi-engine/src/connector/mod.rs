@@ -71,8 +71,8 @@ use runi_model::ir::{Location, OBJECT_SCHEMES, WriteMode};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
 
 /// Reads and writes one kind of storage.
 pub trait Connector: Debug + Send + Sync {
@@ -159,6 +159,21 @@ pub(crate) fn find_files(spec: &SourceSpec<'_>) -> Result<Vec<String>, EngineErr
         Err(EngineError::NoInput { .. }) => Ok(Vec::new()),
         files => Ok(files?.iter().map(|file| file.name.to_string()).collect()),
     }
+}
+
+/// What the runs of a process share for as long as one of them uses it.
+type InUse<K, V> = Mutex<BTreeMap<K, Weak<V>>>;
+
+/// The value that is in use for a key, or a new one.
+fn in_use<K: Ord, V>(all: &InUse<K, V>, key: K, new: impl FnOnce() -> Result<V, EngineError>) -> Result<Arc<V>, EngineError> {
+    let mut all = crate::lock(all);
+    all.retain(|_, value| value.strong_count() > 0);
+    if let Some(found) = all.get(&key).and_then(Weak::upgrade) {
+        return Ok(found);
+    }
+    let new = Arc::new(new()?);
+    all.insert(key, Arc::downgrade(&new));
+    Ok(new)
 }
 
 /// What to do about a problem that may go away.

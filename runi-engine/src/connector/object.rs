@@ -15,6 +15,7 @@ pub(crate) use write::upload;
 
 use super::{Connector, Sink, Target, background};
 use crate::error::EngineError;
+use crate::lock;
 use crate::run::{SecretOrigin, SecretOrigins, password};
 use crate::sink::{Ending, SinkSpec, open_remote_partitions, open_remote_table, publish_table, stored_position};
 use crate::source::{OpenSource, ReadOptions, SourceSpec, open_files, open_table};
@@ -33,7 +34,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use url::{Position, Url};
 
 /// Settings such as `AWS_REGION` for all object stores.
@@ -57,7 +58,7 @@ static STORES: LazyLock<Mutex<Stores>> = LazyLock::new(Mutex::default);
 
 /// Replaces the settings for object stores in this process.
 pub fn configure_stores(settings: StoreSettings) {
-    *STORES.lock().unwrap_or_else(PoisonError::into_inner) = Stores { settings, buckets: HashMap::new() };
+    *lock(&STORES) = Stores { settings, buckets: HashMap::new() };
 }
 
 impl StoreSettings {
@@ -129,7 +130,7 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Engin
     let is_web = url.scheme().starts_with("http");
     // In the address of an object, `%20` is not a blank, but part of its name.
     let path = |found: Path| if is_web { Ok(found) } else { Path::parse(key(address)).map_err(|error| failed(error.to_string())) };
-    let mut known = STORES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = lock(&STORES);
     // The address of a web server can also name a bucket behind its host.
     let bucket = Some(url[..Position::BeforePath].to_owned()).filter(|_| !is_web);
     if let Some(store) = bucket.as_ref().and_then(|bucket| known.buckets.get(bucket)) {

@@ -9,9 +9,8 @@ use crate::connector::{Connector, Sink, staged};
 use crate::error::EngineError;
 use crate::lock;
 use crate::run::{SecretOrigin, SecretOrigins, password};
-use crate::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
+use crate::sink::{Batch, Ending, Published, SinkSpec, TempDirectory};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
-use arrow::array::RecordBatch;
 use arrow::ipc::reader::FileReader;
 use runi_model::ir::{Format, Location, Plugin, PluginType};
 use runi_plugin::{Call, Host, PluginError};
@@ -174,7 +173,7 @@ impl Connector for Plugins {
         let file = Location::new("", Format::Arrow);
         let (writer, directory, file) = staged::create(&SinkSpec { location: &file, ..spec.clone() }, &self.root)?;
         let plan = Plan { location: spec.location.clone(), file, digest: String::new(), batch: spec.run_id.to_owned() };
-        Ok(Box::new(PluginSink { writer, stage: Stage { sink: spec.name.to_owned(), again: spec.again, plan, directory } }))
+        Ok(staged::sink(writer, spec.location.path.clone(), Stage { sink: spec.name.to_owned(), again: spec.again, plan, directory }))
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
@@ -194,13 +193,6 @@ struct Plan {
 }
 
 #[derive(Debug)]
-struct PluginSink {
-    writer: FormatWriter,
-    stage: Stage,
-}
-
-/// Dropping it removes the staged rows, unless a publish journal needs them.
-#[derive(Debug)]
 struct Stage {
     sink: String,
     /// Whether the rows are meant to be new ones, even if an earlier run has delivered the same.
@@ -209,37 +201,15 @@ struct Stage {
     directory: TempDirectory,
 }
 
-impl Sink for PluginSink {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        self.writer.write(batch)
-    }
-
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, mut stage } = *self;
-        let published = Published { path: stage.plan.location.path.clone().into(), ..writer.finish()? };
-        stage.plan.digest.clone_from(&published.digest);
-        Ok(Box::new(StagedRows { published, stage }))
-    }
-}
-
-#[derive(Debug)]
-struct StagedRows {
-    published: Published,
-    stage: Stage,
-}
-
-impl StagedOutput for StagedRows {
-    fn published(&self) -> Published {
-        self.published.clone()
-    }
-
-    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { sink, again, plan, .. } = &mut self.stage;
+impl staged::Stage for Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Self { sink, again, plan, .. } = self;
+        plan.digest.clone_from(&written.digest);
         plan.batch = batch.delivery(sink, *again, &plan.batch, &plan.digest);
         serde_json::to_value(&*plan).map_err(EngineError::engine("cannot plan a publish"))
     }
 
-    fn keep(&mut self, is_needed: bool) {
-        self.stage.directory.keep(is_needed);
+    fn directory(&mut self) -> &mut TempDirectory {
+        &mut self.directory
     }
 }

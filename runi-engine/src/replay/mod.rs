@@ -171,7 +171,7 @@ impl<'a> Replay<'a> {
         let (node, source) =
             source.ok_or_else(|| format!("comes from the source `{}`, which the scenario does not have any more", record.source))?;
         if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
-            return Err(format!("cannot be replayed: {why}; mend its source, and run the scenario again"));
+            return Err(format!("cannot be replayed: {why}; correct its source, and run the scenario again"));
         }
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             let is_known = |name: &String| {

@@ -20,7 +20,7 @@ fn way(pipeline: &Pipeline, node: NodeId) -> impl Iterator<Item = NodeId> {
 /// Why no record of a source can be replayed, as a sentence.
 pub(super) fn source_refusal(pipeline: &Pipeline, id: NodeId, source: &SourceNode) -> Option<String> {
     if pipeline.stream.is_some() {
-        return Some("the scenario is a stream; send the mended records to its source again".to_owned());
+        return Some("the scenario is a stream; send the corrected records to its source again".to_owned());
     }
     if let Some(query) = pipeline.nodes.iter().find(|node| matches!(node.kind, NodeKind::Query(_))) {
         return Some(format!("the step `{}` is a `select`, whose result depends on all rows", query.name));
@@ -56,7 +56,10 @@ pub(super) fn record_refusal(pipeline: &Pipeline, source: NodeId, record: &Waiti
     let then = log.iter().find(|run| run.run_id == record.run_id).map(|run| input_digests(run, record)).unwrap_or_default();
     // To merge a record of an unchanged file once more does no harm.
     if later().flat_map(|run| input_digests(run, record)).any(|digest| appends || !then.contains(&digest)) {
-        return Some(format!("may be in the outputs already, because a later run has read `{}` again; mend it there if not", record.file));
+        return Some(format!(
+            "may be in the outputs already, because a later run has read `{}` again; correct it there if not",
+            record.file
+        ));
     }
     let is_old = later().any(|run| run.rows_written() > 0);
     let unordered = sinks.iter().find(|sink| matches!(sink.mode, WriteMode::Replace { order: None, .. })).filter(|_| is_old)?;

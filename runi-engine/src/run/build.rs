@@ -57,8 +57,7 @@ pub(crate) fn open_sources(
     read: &ReadOptions,
 ) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
     let mut opened = BTreeMap::new();
-    for node in &pipeline.nodes {
-        let NodeKind::Source(source) = &node.kind else { continue };
+    for (node, source) in pipeline.sources() {
         if let Some(released) = context.stream.as_ref().and_then(|stream| stream.take_source(node.id)) {
             opened.insert(node.id, released);
             continue;

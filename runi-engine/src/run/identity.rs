@@ -7,7 +7,7 @@ use crate::error::EngineError;
 use crate::record::LastOutputs;
 use crate::sink::Batch;
 use runi_model::contract::Mask;
-use runi_model::ir::{ContractBinding, Format, Node, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in};
+use runi_model::ir::{ContractBinding, Format, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in};
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
 use std::path::Path;
@@ -28,9 +28,8 @@ pub(crate) fn identity(
     last: &LastOutputs,
     inputs: &[FileRecord],
 ) -> Result<Option<BatchRecord>, EngineError> {
-    let mut sources =
-        pipeline.nodes.iter().filter(|node| matches!(&node.kind, NodeKind::Source(source) if !source.previous && !source.only_new));
-    if !sources.all(|source| inputs.iter().any(|input| input.name == source.name)) {
+    let mut sources = pipeline.sources().filter(|(_, source)| !source.previous && !source.only_new);
+    if !sources.all(|(node, _)| inputs.iter().any(|input| input.name == node.name)) {
         return Ok(None);
     }
     let mut written = last.update(root)?;
@@ -59,7 +58,7 @@ pub(crate) fn identity(
 
 /// The batch of a run that only publishes its quarantine, or of a replay.
 pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch {
-    let reads_itself = pipeline.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous));
+    let reads_itself = pipeline.sources().any(|(_, source)| source.previous);
     let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
     let hashed =
         pipeline.sinks.iter().filter(|sink| sink.columns.iter().filter(is_keyed).any(|column| sink.mode.key().contains(&column.name)));
@@ -81,8 +80,7 @@ pub(crate) fn series(project: &str, pipeline: &Pipeline) -> String {
 
 /// The path of an input. The record of a table also has its version, which changes even when a run writes the same rows again.
 pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
-    let is_delta = |node: &Node| matches!(&node.kind, NodeKind::Source(source) if source.location.format == Format::Delta);
-    let is_table = pipeline.nodes.iter().any(|node| node.name == input.name && is_delta(node));
+    let is_table = pipeline.sources().any(|(node, source)| node.name == input.name && source.location.format == Format::Delta);
     if is_table { input.path.rsplit_once('@').map_or("", |(path, _)| path) } else { &input.path }
 }
 

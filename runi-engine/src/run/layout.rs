@@ -4,7 +4,7 @@
 //! stages of a tree. Feeds send them from one tree to another. So each source is read only once, even if many steps use it. Only large
 //! sources with keys need another pass for their keys.
 
-use runi_model::ir::{NodeId, NodeKind, Pipeline, Route};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SourceNode};
 
 /// The trees of a pipeline, in topological order of their roots.
 #[derive(Debug)]
@@ -78,13 +78,8 @@ impl PipelineLayout {
 
 /// The first source with this contract.
 pub(crate) fn source_with_contract(pipeline: &Pipeline, contract: &str) -> Option<NodeId> {
-    pipeline
-        .nodes
-        .iter()
-        .find(
-            |node| matches!(&node.kind, NodeKind::Source(source) if source.contract.as_ref().is_some_and(|c| c.contract.name == contract)),
-        )
-        .map(|node| node.id)
+    let has_contract = |source: &SourceNode| source.contract.as_ref().is_some_and(|binding| binding.contract.name == contract);
+    pipeline.sources().find(|(_, source)| has_contract(source)).map(|(node, _)| node.id)
 }
 
 /// The row-level steps that read `node`.

@@ -13,7 +13,7 @@ use crate::sink::{NO_POSITION, NewPosition, PositionChange};
 use crate::source::{Read, ReadBefore, Seen};
 use chrono::{DateTime, Utc};
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{NodeKind, Pipeline, Route, SinkNode, SourceNode};
+use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,14 +87,14 @@ impl Start {
     /// # Errors
     /// When a table cannot be read, or no run can bring all tables to the same position.
     pub(super) fn find(pipeline: &Pipeline, options: &RunOptions) -> Result<Option<Self>, EngineError> {
-        if !options.recorded || !sources(pipeline).any(SourceNode::reads_only_new) {
+        if !options.recorded || !pipeline.sources().any(|(_, source)| source.reads_only_new()) {
             return Ok(None);
         }
         let tables = pipeline.sinks.iter().filter(|sink| sink.location.format.is_table() && !options.reads_all);
         let mut tables =
             tables.map(|sink| Ok((sink, stored(pipeline, sink, options)?))).collect::<Result<Vec<Table<'_>>, EngineError>>()?;
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
-        let can_go_back = !sources(pipeline).any(|source| source.previous);
+        let can_go_back = !pipeline.sources().any(|(_, source)| source.previous);
         let (id, found) = agree(&mut tables, can_go_back)?;
         if !options.stream.accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
             return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why: "the scenario is not a stream any more".to_owned() });
@@ -179,15 +179,8 @@ impl Start {
     }
 }
 
-fn sources(pipeline: &Pipeline) -> impl Iterator<Item = &SourceNode> {
-    pipeline.nodes.iter().filter_map(|node| if let NodeKind::Source(source) = &node.kind { Some(source) } else { None })
-}
-
 fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
-    pipeline
-        .nodes
-        .iter()
-        .find_map(|node| if let (NodeKind::Source(source), true) = (&node.kind, node.name == name) { Some(source) } else { None })
+    pipeline.sources().find(|(node, _)| node.name == name).map(|(_, source)| source)
 }
 
 /// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.

@@ -84,5 +84,5 @@ pub(crate) fn verdicts(pipeline: &Pipeline, counts: &[NodeCounts]) -> Result<Vec
 }
 
 fn share(part: u64, whole: u64) -> String {
-    if whole == 0 { String::new() } else { format!(", {:.4}%", part as f64 * 100.0 / whole as f64) }
+    if whole == 0 { String::new() } else { format!(", {}%", (part as f64 * 1e6 / whole as f64).round() / 1e4) }
 }

@@ -3,7 +3,7 @@
 use crate::error::EngineError;
 use runi_model::graph::Graph;
 use runi_model::interval::Interval;
-use runi_model::ir::{NodeKind, Pipeline, RecordFormat};
+use runi_model::ir::{Pipeline, RecordFormat, SourceNode};
 use std::collections::{BTreeMap, HashMap};
 
 /// Pipelines, each after those from which it reads. All numbers are positions in this order.
@@ -55,9 +55,9 @@ impl<'a> Order<'a> {
     /// Whether a pipeline can compute its rows when `ended` pipelines have ended.
     pub(super) fn can_start(&self, at: usize, ended: usize) -> bool {
         // These sources depend on the outputs of their own scenario.
-        let looks_back = |kind: &NodeKind| matches!(kind, NodeKind::Source(source) if source.previous || source.reads_only_new());
+        let looks_back = |source: &SourceNode| source.previous || source.reads_only_new();
         let mut inputs = self.nodes.get(at).into_iter().flat_map(|node| self.graph.upstream(*node));
-        self.pipelines.get(at).is_some_and(|pipeline| !pipeline.nodes.iter().any(|node| looks_back(&node.kind)))
+        self.pipelines.get(at).is_some_and(|pipeline| !pipeline.sources().any(|(_, source)| looks_back(source)))
             && inputs.all(|path| self.ends.get(path).is_some_and(|end| *end <= ended))
     }
 

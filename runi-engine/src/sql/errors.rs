@@ -9,6 +9,7 @@ use crate::error::EngineError;
 use datafusion::common::{Column, DataFusionError, SchemaError, Span};
 use datafusion::sql::sqlparser::tokenizer::{Location, Span as SqlSpan};
 use runi_model::sql::{SqlError, SqlErrorKind};
+use runi_model::text::quoted;
 use std::error::Error;
 use std::ops::Range;
 
@@ -280,7 +281,7 @@ pub(crate) fn duplicate_columns(names: &[&str], text: &SqlText<'_>) -> SqlError 
         }
         _ => SqlError {
             kind: SqlErrorKind::Other,
-            message: format!("duplicate columns {}", names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")),
+            message: format!("duplicate columns {}", quoted(names.iter())),
             range: wildcard,
             help: Some("list the columns that you need instead of `*`".to_owned()),
         },

@@ -102,6 +102,12 @@ impl Node {
         }
     }
 
+    /// The value as a non-negative integer. JSON Schema counts `5.0` as one.
+    pub(crate) fn count(&self) -> Option<u64> {
+        let NodeKind::Number(text) = &self.kind else { return None };
+        text.strip_suffix(".0").unwrap_or(text).parse().ok()
+    }
+
     pub(crate) fn entries(&self) -> Option<&Entries> {
         match &self.kind {
             NodeKind::Map(entries) => Some(entries),

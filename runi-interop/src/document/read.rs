@@ -148,11 +148,7 @@ impl<'n> Object<'n> {
 
     pub(crate) fn count(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<u64> {
         let node = self.node(key)?;
-        let count = match &node.kind {
-            // JSON Schema counts `5.0` as an integer.
-            NodeKind::Number(text) => text.strip_suffix(".0").unwrap_or(text).parse().ok(),
-            _ => None,
-        };
+        let count = node.count();
         if count.is_none() {
             reader.wrong_type(&self.path(key), node, "a non-negative integer");
         }

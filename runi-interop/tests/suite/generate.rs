@@ -1,21 +1,16 @@
 //! Generating again keeps manual parts.
 
+use crate::contracts;
 use proptest::prelude::*;
 use runi_interop::generate::{Earlier, generate, merge};
 use runi_interop::import::{Format, Input, Options, import};
-use runi_lang::lower;
-use runi_lang::syntax::{FileKind, fmt, parse, write};
+use runi_lang::syntax::{FileKind, fmt, write};
 use runi_model::contract::Contract;
-
-fn read(text: &str) -> Vec<Contract> {
-    let (file, problems) = lower::contracts("c", &parse(text, FileKind::Contract));
-    assert!(problems.is_empty(), "{problems:?}\n{text}");
-    file.contracts
-}
 
 fn contract(fields: &[String], tags: &[&str]) -> Contract {
     let tags: String = tags.iter().map(|tag| format!("  {tag}\n")).collect();
-    read(&format!("Contract: Order\n\n{}\n{tags}", fields.iter().map(|field| format!("  {field}\n")).collect::<String>())).remove(0)
+    let fields: String = fields.iter().map(|field| format!("  {field}\n")).collect();
+    contracts(&format!("Contract: Order\n\n{fields}\n{tags}")).remove(0)
 }
 
 /// Random fields with types and tags, in alphabetical or reverse order.
@@ -61,7 +56,7 @@ proptest! {
             text = fmt::format(&text.replacen("\n\n", "\n\n  # by hand\n", 1), FileKind::Contract);
         }
         let first = generate(&new, Some(&text), &[]).unwrap();
-        prop_assert_eq!(&read(&first.text)[..], std::slice::from_ref(&first.contract), "{}", first.text);
+        prop_assert_eq!(&contracts(&first.text)[..], std::slice::from_ref(&first.contract), "{}", first.text);
         prop_assert_eq!(fmt::format(&first.text, FileKind::Contract), first.text.clone());
 
         let second = generate(&new, Some(&first.text), &[]).unwrap();
@@ -116,17 +111,17 @@ fn generated_contracts_match_their_sources() {
 #[test]
 fn other_contracts_of_a_file_stay() {
     let file = "# all of them\n\nContract: A\n\n  x  int64  # kept\n\nContract: B\n\n  y  int64\n";
-    let new = read("Contract: B\n\n  y  int64\n  z  date\n").remove(0);
+    let new = contracts("Contract: B\n\n  y  int64\n  z  date\n").remove(0);
     let made = generate(&new, Some(file), &[]).unwrap();
     assert_eq!(made.text, "# all of them\n\nContract: A\n\n  x  int64  # kept\n\nContract: B\n\n  y  int64\n  z  date\n");
-    let other = read("Contract: C\n\n  y  int64\n").remove(0);
+    let other = contracts("Contract: C\n\n  y  int64\n").remove(0);
     let made = generate(&other, Some(file), &[]).unwrap();
     assert_eq!(made.text, format!("{file}\nContract: C\n\n  y  int64\n"));
 }
 
 #[test]
 fn a_file_with_errors_is_left_alone() {
-    let new = read("Contract: A\n\n  x  int64\n").remove(0);
+    let new = contracts("Contract: A\n\n  x  int64\n").remove(0);
     let error = generate(&new, Some("Contract: A\n  @owner(team\n\n  x  int64\n"), &[]).unwrap_err();
     assert!(error.to_string().starts_with("the existing file has errors: "), "{error}");
     assert_eq!(error.code(), None);

@@ -35,7 +35,7 @@ impl<'db> DbLookup<'db> {
     }
 
     fn record(&self, dependency: Dependency) {
-        self.dependencies.lock().unwrap_or_else(PoisonError::into_inner).insert(dependency);
+        runi_model::lock(&self.dependencies).insert(dependency);
     }
 }
 

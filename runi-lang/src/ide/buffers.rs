@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Texts by path.
 pub(super) type Texts = BTreeMap<String, Arc<str>>;
@@ -34,7 +34,7 @@ impl Buffers {
     }
 
     fn texts(&self) -> MutexGuard<'_, Texts> {
-        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.texts)
     }
 
     fn disk(&self) -> &dyn FileTree {

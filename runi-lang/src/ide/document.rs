@@ -3,7 +3,7 @@
 use super::Analysis;
 use crate::ast::{FeatureFile, Scenario, StepUse};
 use crate::check::{StepEntry, definition_of};
-use crate::lower::{Items, Model, read_model};
+use crate::lower::{Model, read_model};
 use crate::syntax::text::unquote;
 use crate::syntax::{self, FileKind, SyntaxKind, SyntaxNode, SyntaxToken};
 use crate::workspace::PipelineLookup;
@@ -34,10 +34,7 @@ impl Analysis {
 
 impl Document<'_> {
     pub(super) fn feature(&self) -> Option<&FeatureFile> {
-        match &self.model.items {
-            Items::Feature(feature) => Some(feature),
-            Items::Contracts(_) => None,
-        }
+        self.model.items.feature().map(Arc::as_ref)
     }
 
     pub(super) fn slice(&self, range: TextRange) -> &str {

@@ -122,7 +122,7 @@ fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
 /// Converts quoted text to an SQL string. A bare word stays unchanged.
 fn sql_literal(value: &ArgValue) -> String {
     match value {
-        ArgValue::Text(text) => format!("'{}'", text.replace('\'', "''")),
+        ArgValue::Text(text) => runi_model::sql::literal(text),
         ArgValue::Word(word) => word.clone(),
     }
 }

@@ -42,6 +42,15 @@ pub enum Items {
 }
 
 impl Items {
+    /// `None` for a contract file.
+    #[must_use]
+    pub fn feature(&self) -> Option<&Arc<FeatureFile>> {
+        match self {
+            Self::Contracts(_) => None,
+            Self::Feature(file) => Some(file),
+        }
+    }
+
     /// The ranges of the items.
     #[must_use]
     pub fn spans(&self) -> &Spans {

@@ -3,7 +3,7 @@
 use super::files::{Entry, FileTree, Scope, Stat, is_below};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// A tree in memory, for tests and for the examples in the documentation.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ struct MemoryState {
 
 impl MemoryTree {
     fn lock(&self) -> MutexGuard<'_, MemoryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        runi_model::lock(&self.state)
     }
 
     pub fn new<P: Into<String>, T: Into<Vec<u8>>>(files: impl IntoIterator<Item = (P, T)>) -> Self {

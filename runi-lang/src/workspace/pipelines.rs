@@ -7,7 +7,7 @@ use crate::ast::{FeatureFile, StepDef};
 use crate::check::{ContractEntry, Lookup, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, build_pipelines};
 use crate::db;
 use crate::db::{Database, Herds};
-use crate::lower::{Items, Model, read_model};
+use crate::lower::{Model, read_model};
 use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
@@ -16,7 +16,7 @@ use runi_model::diagnostic::render::LineIndex;
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 impl Workspace {
     /// The pipelines of the selected scenarios, each after those from which it reads. Without selectors, all scenarios are selected.
@@ -80,7 +80,7 @@ impl Workspace {
     /// `None` when there is no such feature file.
     #[must_use]
     pub fn feature(&self, path: &str) -> Option<Arc<FeatureFile>> {
-        feature_of(&*self.model(path)?)
+        self.model(path)?.items.feature().cloned()
     }
 
     /// The model of a file. If no check needed it, it is read without the database, so that the counts of a check do not change.
@@ -92,13 +92,6 @@ impl Workspace {
     #[must_use]
     pub fn lookup(&self) -> PipelineLookup<'_> {
         PipelineLookup::new(self)
-    }
-}
-
-fn feature_of(model: &Model) -> Option<Arc<FeatureFile>> {
-    match &model.items {
-        Items::Feature(feature) => Some(Arc::clone(feature)),
-        Items::Contracts(_) => None,
     }
 }
 
@@ -117,7 +110,7 @@ impl<'w> SourceFiles<'w> {
 
     fn text(&self, path: &str) -> Option<Arc<str>> {
         match self.files.get(path)?.input {
-            Some(input) => Some(Arc::clone(input.text(&*self.db.lock().unwrap_or_else(PoisonError::into_inner)))),
+            Some(input) => Some(Arc::clone(input.text(&*runi_model::lock(&self.db)))),
             None => Some(String::from_utf8_lossy(&self.tree.read(path).ok()?).into()),
         }
     }
@@ -125,7 +118,7 @@ impl<'w> SourceFiles<'w> {
     fn model(&self, path: &str) -> Option<Arc<Model>> {
         let file = self.files.get(path)?;
         match file.input {
-            Some(input) => Some(Arc::clone(db::model(&*self.db.lock().unwrap_or_else(PoisonError::into_inner), input))),
+            Some(input) => Some(Arc::clone(db::model(&*runi_model::lock(&self.db), input))),
             None => Some(Arc::new(read_model(path, file.role.grammar()?, &self.text(path)?))),
         }
     }
@@ -155,11 +148,11 @@ impl<'w> PipelineLookup<'w> {
     /// Each file is read once, unless two threads need it at the same time.
     #[must_use]
     pub fn feature(&self, path: &str) -> Option<Arc<FeatureFile>> {
-        let features = || self.features.lock().unwrap_or_else(PoisonError::into_inner);
+        let features = || runi_model::lock(&self.features);
         if let Some(known) = features().get(path) {
             return known.clone();
         }
-        let feature = self.files.model(path).and_then(|model| feature_of(&model));
+        let feature = self.files.model(path).and_then(|model| model.items.feature().cloned());
         features().insert(path.to_owned(), feature.clone());
         feature
     }

@@ -13,6 +13,18 @@ pub struct Stream {
     pub window: Option<StreamWindow>,
 }
 
+impl Stream {
+    /// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
+    #[must_use]
+    pub fn shape(&self) -> String {
+        let times = self.sources.iter().filter_map(|source| source.time.as_ref()).map(|time| (time.column.as_str(), time.from, time.to));
+        let mut times: Vec<_> = times.collect();
+        times.sort_unstable();
+        // Writing these values to memory cannot fail.
+        serde_json::to_string(&(self.window.as_ref().map(|window| &window.kind), times)).unwrap_or_default()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSource {
     /// The name of its node.

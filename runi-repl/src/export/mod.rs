@@ -9,7 +9,7 @@ use crate::chain::{Plan, Step, engine, pruned};
 use crate::error::Error;
 use crate::rows::{self, Stop, Wanted};
 use crate::select::{Order, Select};
-use crate::session::{Output, Reply, Session, invalid};
+use crate::session::{Note, Output, Reply, Session, invalid};
 use copies::Copies;
 use overlay::Overlay;
 use runi_engine::error::{Blame, EngineError};
@@ -153,35 +153,35 @@ impl Session {
             }
         })?;
         write_new(&root, &files)?;
-        let mut notes = vec![(
-            "Exported",
-            format!(
-                "{} in `{}`; the scenario gives the same {}",
-                plural(files.len() as u64, "file"),
-                root.display(),
-                plural(count as u64, "row")
-            ),
-        )];
+        let mut notes = vec![Note::Info(format!(
+            "exported {} in `{}`; the scenario gives the same {}",
+            plural(files.len() as u64, "file"),
+            root.display(),
+            plural(count as u64, "row")
+        ))];
         // The lines may have stopped before they came to these rows.
         notes.extend(invalid(&record));
         let ignores_output = |text: String| text.lines().any(|line| line.trim().trim_matches('/') == "out");
         if is_new && !std::fs::read_to_string(root.join(".gitignore")).is_ok_and(ignores_output) {
-            notes.push(("Unignored", "add `out/` to `.gitignore`, so that the rows are not committed".to_owned()));
+            notes.push(Note::Help("add `out/` to `.gitignore`, so that the rows are not committed".to_owned()));
         }
         if !plan.node.sensitive.is_empty() {
-            notes.push(("Masked", format!("`{}`; `{contract_path}` can choose other masks", plan.node.sensitive.join("`, `"))));
+            notes.push(Note::Info(format!(
+                "the sink masks `{}`; `{contract_path}` can choose other masks",
+                plan.node.sensitive.join("`, `")
+            )));
         }
         if select.limit.is_some() && select.order == Order::None {
-            notes.push(("Unsorted", "on several cores, a run can take other rows; `sort` prevents this".to_owned()));
+            notes.push(Note::Warning("on several cores, a run can take other rows; `sort` prevents this".to_owned()));
         }
         let others = origin.manifest().environments.values().filter(|other| other.name != origin.environment().name);
         for other in others.filter(|other| !self::settings(other, &copies, "").is_empty()) {
-            notes.push((
-                "Unbound",
-                format!("`[env.{}]` has other places for these tables, which the new scenario does not get", other.name),
-            ));
+            notes.push(Note::Warning(format!(
+                "`[env.{}]` has other places for these tables, which the new scenario does not get",
+                other.name
+            )));
         }
-        notes.push(("Next", format!("runi run {}", slug(&names.title))));
+        notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
         Ok(Reply { output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()), notes })
     }
 

@@ -4,7 +4,7 @@ use super::plan::Counter;
 use super::{Item, Kind};
 use crate::capture::INVALID;
 use crate::suite::Definition;
-use runi_model::ir::{METRICS, NodeKind, Pipeline, Route};
+use runi_model::ir::{METRICS, Pipeline, Route};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Sight {
@@ -30,7 +30,7 @@ impl Sight {
     }
 
     pub(super) fn covers(self, pipeline: &Pipeline, item: &Item, counter: &Counter) -> bool {
-        let is_source = |name: &String| pipeline.nodes.iter().any(|node| node.name == *name && matches!(node.kind, NodeKind::Source(_)));
+        let is_source = |name: &String| pipeline.sources().any(|(node, _)| node.name == *name);
         match self {
             Self::Sources => item.kind == Kind::Rule && matches!(counter, Counter::Rule { stage, .. } if is_source(stage)),
             Self::Quarantine => matches!(item.kind, Kind::Rule | Kind::Quarantine),

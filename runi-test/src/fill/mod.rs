@@ -57,7 +57,8 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), String> {
         let mut waiting = Vec::new();
         for (at, field, reference) in references {
             let target = sources.iter().find(|source| source.contract.is_some_and(|contract| contract.name == reference.contract));
-            match target.map(|source| distinct_values(&source.table, &reference.target)) {
+            match target.map(|source| source.table.position(&reference.target).map(|at| source.table.distinct(at))) {
+                // The target does not have the column yet.
                 Some(None) => waiting.push((at, field, reference)),
                 values => add_reference(sources, at, field, &values.flatten().unwrap_or_default())?,
             }
@@ -71,14 +72,6 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), String> {
         references = waiting;
     }
     Ok(())
-}
-
-/// The distinct values of a column. `None` if the table does not have the column yet.
-fn distinct_values(table: &Table, name: &str) -> Option<Vec<String>> {
-    let at = table.columns.iter().position(|column| column == name)?;
-    let mut seen = HashSet::new();
-    let cells = table.rows.iter().filter_map(|row| row.get(at)?.clone());
-    Some(cells.filter(|cell| seen.insert(cell.clone())).collect())
 }
 
 /// Adds a column with values from `known`, or with generated ones if `known` is empty.

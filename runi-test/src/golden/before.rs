@@ -105,10 +105,7 @@ impl Before {
     /// The sources that read what the sink had before the run.
     pub(crate) fn readers<'p>(&self, pipeline: &'p Pipeline) -> impl Iterator<Item = &'p Node> {
         let path = self.sink.location.path.clone();
-        pipeline
-            .nodes
-            .iter()
-            .filter(move |node| matches!(&node.kind, NodeKind::Source(source) if source.previous && source.location.path == path))
+        pipeline.sources().filter(move |(_, source)| source.previous && source.location.path == path).map(|(node, _)| node)
     }
 
     /// All rows of the table after the run.

@@ -2,7 +2,7 @@
 
 use super::intent::{Intent, chooses_a_row, compares_only_counts, is_expected, is_promise, is_promised_check, without_fail};
 use super::output::{Output, add_input, inputs};
-use super::source::{Source, values};
+use super::source::Source;
 use super::sql::{reads_clock, with_clock};
 use crate::capture::{CaptureError, Captured, capture};
 use crate::golden::Before;
@@ -114,8 +114,7 @@ impl<'a> Checker<'a> {
 
     /// The counts of a run that only reads the sources.
     pub(super) fn read(&self, tables: &[Table]) -> Result<RunRecord, CaptureError> {
-        let sources = self.pipeline.nodes.iter().filter(|node| matches!(node.kind, NodeKind::Source(_)));
-        let nodes = sources.zip(0..).map(|(node, id)| Node { id: NodeId(id), ..node.clone() }).collect();
+        let nodes = self.pipeline.sources().zip(0..).map(|((node, _), id)| Node { id: NodeId(id), ..node.clone() }).collect();
         let pipeline = Pipeline { nodes, sinks: Vec::new(), checks: Vec::new(), lineage: Vec::new(), ..self.pipeline.clone() };
         Ok(capture(&pipeline, &inputs(self.sources, tables, usize::MAX)?)?.record)
     }
@@ -294,15 +293,13 @@ impl<'a> Checker<'a> {
 
     /// The sources that read what a sink held before the run.
     fn readers<'s>(&'s self, sink: &'s SinkNode) -> impl Iterator<Item = &'s Node> {
-        let reads =
-            |node: &&Node| matches!(&node.kind, NodeKind::Source(source) if source.previous && source.location.path == sink.location.path);
-        self.original.nodes.iter().filter(reads)
+        self.original.sources().filter(|(_, source)| source.previous && source.location.path == sink.location.path).map(|(node, _)| node)
     }
 
     /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same input. `append` promises to add its rows,
     /// and with `since=`, a scenario relies on not reading its input again.
     fn tables(&self) -> impl Iterator<Item = &SinkNode> {
-        let reads_once = self.original.nodes.iter().any(|node| matches!(&node.kind, NodeKind::Source(source) if source.reads_only_new()));
+        let reads_once = self.original.sources().any(|(_, source)| source.reads_only_new());
         let has_memory = self.sinks().any(|sink| self.readers(sink).next().is_some());
         self.sinks().filter(move |sink| {
             !(reads_once && has_memory) && (self.readers(sink).next().is_some() || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
@@ -369,7 +366,7 @@ impl<'a> Checker<'a> {
         }
         // Whether a cell is null, or has only spaces and punctuation, is public.
         let is_secret = |text: &String| text.contains(char::is_alphanumeric);
-        let others: Vec<String> = values(&self.others[number], at).into_iter().filter(is_secret).collect();
+        let others: Vec<String> = self.others[number].distinct(at).into_iter().filter(is_secret).collect();
         let mut changed = tables.to_vec();
         source.edit(&mut changed[number], at, |_, row| {
             let hash = of_text(0, row[at].as_ref().filter(|text| is_secret(text))?);

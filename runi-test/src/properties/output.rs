@@ -43,7 +43,7 @@ pub(super) fn project(table: &Table, keep: impl Fn(&String) -> bool) -> Table {
 /// The columns that an example can contain.
 pub(super) fn printable(table: &Table) -> Table {
     let is_clean = |at: usize| table.rows.iter().all(|row| row[at].as_deref().is_none_or(is_printable));
-    project(table, |name| table.columns.iter().position(|column| column == name).is_some_and(is_clean))
+    project(table, |name| table.position(name).is_some_and(is_clean))
 }
 
 /// The rows of a sink, without encrypted columns, which differ even for equal values.

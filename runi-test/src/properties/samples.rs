@@ -4,7 +4,7 @@
 //! therefore starts with its rows, and then gets other cells wherever the contract allows them.
 
 use super::Settings;
-use super::source::{Cell, Source, connect, fit, is_printable, remove_orphans, values};
+use super::source::{Cell, Source, connect, fit, is_printable, remove_orphans};
 use super::sql::{Hints, Part};
 use crate::synth::random::{derive, index};
 use crate::synth::scale::{from_integers, scale, to_integers};
@@ -178,7 +178,7 @@ fn tame(source: &Source, table: &mut Table) {
     // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of another row is taken.
     for pass in 0..3 {
         for (at, field) in source.contract.fields.iter().enumerate() {
-            let usual: Vec<String> = values(table, at).into_iter().filter(|text| tamed(field, text).is_none()).collect();
+            let usual: Vec<String> = table.distinct(at).into_iter().filter(|text| tamed(field, text).is_none()).collect();
             source.edit(table, at, |number, row| {
                 let text = tamed(field, row[at].as_ref()?)?;
                 if pass < 2 { Some(Some(text)) } else { usual.get(number % usual.len().max(1)).cloned().map(Some) }
@@ -280,7 +280,7 @@ impl Mixer<'_> {
                     continue;
                 }
                 let [own, others] = self.special(field);
-                let usual: Vec<Cell> = values(table, at).into_iter().map(Some).collect();
+                let usual: Vec<Cell> = table.distinct(at).into_iter().map(Some).collect();
                 let alike: Vec<usize> =
                     (0..fields.len()).filter(|other| *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()).collect();
                 let dice = &mut self.dice;
@@ -310,7 +310,7 @@ impl Mixer<'_> {
             let plan = |_| dice.pick(&free).zip(dice.pick(&numbers)).zip(dice.pick(&[Some("0"), Some("1"), None]).flatten());
             let plans: Vec<_> = (0..table.rows.len()).map(plan).collect();
             for &at in &free {
-                let bounds = bounds(&fields[at], values(table, at));
+                let bounds = bounds(&fields[at], table.distinct(at));
                 is_changed |= 0 < source.edit(table, at, |row, _| match plans[row] {
                     Some(((chosen, constant), neutral)) => Some(Some(if chosen == at { constant.clone() } else { neutral.to_owned() })),
                     None => dice.pick(&bounds).map(Some),

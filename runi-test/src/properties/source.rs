@@ -8,7 +8,7 @@ use runi_engine::source::{contract_schema, plain};
 use runi_engine::sql::types::to_arrow;
 use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_model::contract::{Contract, Field, Reference};
-use runi_model::ir::{NodeKind, Pipeline};
+use runi_model::ir::Pipeline;
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 use std::collections::HashSet;
@@ -28,8 +28,7 @@ impl Source {
     /// The sources of a scenario, except for `type=previous`.
     pub(super) fn all(pipeline: &Pipeline) -> Result<Vec<Self>, String> {
         let mut found = Vec::new();
-        for node in &pipeline.nodes {
-            let NodeKind::Source(source) = &node.kind else { continue };
+        for (node, source) in pipeline.sources() {
             let binding = source.contract.as_ref().ok_or_else(|| format!("the source `{}` has no contract", node.name))?;
             found.extend((!source.previous).then_some((&node.name, &binding.contract)));
         }
@@ -74,7 +73,7 @@ impl Source {
         Some((0..rows.len()).map(|row| verdicts.broken(row).collect()).collect())
     }
 
-    /// Sets the cells of a column that `propose` has a value for, unless this breaks or mends a rule, or repeats a key. [`connect`] looks after
+    /// Sets the cells of a column that `propose` has a value for, unless this breaks or corrects a rule, or repeats a key. [`connect`] looks after
     /// references. Returns how many rows have the proposed value now.
     pub(super) fn edit(&self, table: &mut Table, at: usize, mut propose: impl FnMut(usize, &Row) -> Option<Cell>) -> usize {
         let field = &self.contract.fields[at];
@@ -129,17 +128,11 @@ pub(super) fn is_printable(text: &str) -> bool {
     !text.contains(char::is_control)
 }
 
-/// The values of a column without nulls and repetitions, in the order of the rows.
-pub(super) fn values(table: &Table, at: usize) -> Vec<String> {
-    let mut seen = HashSet::new();
-    table.rows.iter().filter_map(|row| row[at].clone()).filter(|cell| seen.insert(cell.clone())).collect()
-}
-
 /// The column of a reference, and the values that it may have.
 fn allowed(sources: &[Source], tables: &[Table], from: &Source, reference: &Reference) -> Option<(usize, Vec<String>)> {
     let target = sources.iter().position(|source| source.contract.name == reference.contract)?;
     let at = from.position(&reference.column)?;
-    let known = values(&tables[target], sources[target].position(&reference.target)?);
+    let known = tables[target].distinct(sources[target].position(&reference.target)?);
     Some((at, known.iter().filter_map(|text| fit(text, &from.contract.fields[at].ty)).collect()))
 }
 

@@ -9,6 +9,7 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::edit::{with_version, with_workspace_version};
 use runi_diff::judge::next_version;
+use runi_diff::render::DecisionCounts;
 use runi_diff::{ItemKind, Request};
 use runi_lang::workspace::manifest;
 use runi_lang::workspace::manifest::FILE as MANIFEST;
@@ -38,10 +39,11 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
         super::select(&workspace, &report, Some(name))?;
     }
     // A file that could not be compared may have the greatest change.
-    if report.has_errors() {
+    let counts = DecisionCounts::new(&diff);
+    if counts.errors + counts.uncompared > 0 {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         return Err(
-            CommandError::problems("the workspace has errors, so no version was raised").hint("correct them, and repeat this command")
+            CommandError::problems("some files cannot be compared, so no version was raised").hint("correct them, and repeat this command")
         );
     }
     let mut raised = 0;
@@ -57,7 +59,7 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
         }
         let text = files::read(&root.join(path))?;
         let Some(new) = with_version(&text, name, required) else {
-            shell.status(Tone::Warn, "Skipped", &format!("{name} has no `@version`; add `@version({required})`"));
+            shell.warn(&format!("{name} has no `@version`; add `@version({required})`"));
             continue;
         };
         files::change(&root, path, &text, &new, args.dry_run, shell)?;
@@ -72,7 +74,7 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
         raised += usize::from(raise_workspace(&root, before, next_version(before, bump), args.dry_run, shell)?);
     }
     if raised == 0 {
-        shell.status(Tone::Good, "Unchanged", "all versions match their changes");
+        shell.note("all versions match their changes");
     }
     Ok(if args.dry_run && raised > 0 { Exit::Differences } else { Exit::Ok })
 }

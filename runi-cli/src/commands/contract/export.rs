@@ -79,7 +79,7 @@ pub(super) fn exec(args: &ContractExportArgs, global: &Global, shell: &Shell) ->
         }
     }
     for loss in &exported.losses {
-        shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
+        shell.warn(&format!("not exported: {}: {}", loss.at, loss.message));
     }
     Ok(Exit::Ok)
 }

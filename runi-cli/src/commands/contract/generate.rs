@@ -174,7 +174,7 @@ fn import_topics(
     for topic in if named.is_empty() { kafka.topics(connection)? } else { named } {
         match topics::contract(&kafka, connection, &topic, options)? {
             Some(imported) => sources.push((topic, imported.0)),
-            None => shell.status(Tone::Warn, "Skipped", &format!("`{topic}` has neither a schema in a registry nor JSON objects")),
+            None => shell.status(Tone::Warn, "Skipped", &format!("`{topic}`: it has neither a schema in a registry nor JSON objects")),
         }
     }
     Ok(sources)
@@ -203,7 +203,7 @@ fn import_all(args: &ContractGenArgs, options: &Options, global: &Global, shell:
         1 => "the source".to_owned(),
         all => format!("{} of {}", number(failed), plural(all as u64, "source")),
     };
-    shell.status(Tone::Bad, "Stopped", &format!("{which} could not be read; nothing was written"));
+    shell.status(Tone::Bad, "Stopped", &format!("because {which} could not be read; nothing was written"));
     Ok(None)
 }
 

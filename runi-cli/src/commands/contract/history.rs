@@ -39,7 +39,7 @@ pub(super) fn exec(args: &ContractHistoryArgs, global: &Global, shell: &Shell) -
             let rows: Vec<Vec<String>> = versions.iter().map(row).collect();
             shell.print(&table(&["version", "commit", "date", "author", "change", "what"], &[], &rows));
             if versions.last().is_some_and(|version| version.is_shallow_boundary) {
-                shell.message("older versions are missing, because this is a shallow clone; `git fetch --unshallow` fetches them");
+                shell.note("older versions are missing, because this is a shallow clone; `git fetch --unshallow` fetches them");
             }
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn exec(args: &ContractRollbackArgs, global: &Global, shell: &Shell) 
         }
     }
     if new == text {
-        shell.status(Tone::Good, "Unchanged", &format!("{path} is the same as in commit {commit}"));
+        shell.status(Tone::Good, "Unchanged", &format!("{path}: it is the same as in commit {commit}"));
         return Ok(Exit::Ok);
     }
     files::change(&root, &path, &text, &new, args.dry_run, shell)?;

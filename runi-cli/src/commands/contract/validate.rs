@@ -64,7 +64,7 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
     let exit = workspace::exit_code(&report, false);
     let (Some(data), Some(entry)) = (&args.data, entries.first()) else {
         if exit == Exit::Ok && args.format == DiagnosticFormat::Human {
-            shell.status(Tone::Good, "Valid", &plural(entries.len() as u64, "contract"));
+            shell.status(Tone::Good, "Checked", &plural(entries.len() as u64, "contract"));
         }
         return Ok(exit);
     };

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "It prints an address for your browser, and goes on until you press Ctrl+C. The pages show what your account may see.\n\nWith `--out`, it needs no cluster. The files show the runs in the log of this workspace, and have no rows of your data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
+    after_help = "It prints an address for your browser, and goes on until you press Ctrl-C. The pages show what your account may see.\n\nWith `--out`, it needs no cluster. The files show the runs in the log of this workspace, and have no rows of your data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
 )]
 pub(crate) struct DashboardArgs {
     /// Port on this machine (default: any that is free)
@@ -56,7 +56,7 @@ pub(super) fn exec(args: &DashboardArgs, global: &Global, shell: &Shell) -> Resu
     let (wishes, wished) = mpsc::channel();
     let proxy = Proxy { secret: uuid::Uuid::new_v4().simple().to_string(), wishes };
     shell.print(&format!("http://{}/{}/", listener.local_addr().map_err(in_use)?, proxy.secret));
-    shell.status(Tone::Good, "Ready", "open this address in a browser; Ctrl+C ends the dashboard");
+    shell.status(Tone::Good, "Serving", "the dashboard; open this address in a browser, and end it with Ctrl-C");
     runtime.spawn(serve(listener, Arc::new(proxy)));
     // The connection to the cluster belongs to this thread.
     for (request, answer) in wished {

@@ -47,7 +47,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?.other_workspace(&args.path));
     if tree.stat(manifest::FILE).is_none() {
         let message = format!("the commit has no `{}`", PathBuf::from(&args.path).join(manifest::FILE).display());
-        return Err(CommandError::problems(message).hint("`--path` of `runi gitops add` names the directory of the workspace"));
+        return Err(CommandError::problems(message).hint("`--subdirectory` of `runi gitops add` names the directory of the workspace"));
     }
     let origin = Origin { commit: Some(Commit { id: commit.id.to_string(), tree: Arc::clone(&tree) }), created: commit.seconds };
     let contents = match Contents::of(&tree, &workspace::engine, &origin, now()) {
@@ -99,5 +99,5 @@ fn check_changes(running: &Artifact, accepted: Option<&Artifact>, artifact: &Art
     }
     shell.print("`[policy]` requires `changes`, and a change since the version that runs is denied:");
     shell.print(&to_text(&diff, false, false));
-    Err(CommandError::problems("a change is denied").hint("mend it, or accept it as `runi diff` says"))
+    Err(CommandError::problems("a change is denied").hint("correct it, or accept it as `runi diff` says"))
 }

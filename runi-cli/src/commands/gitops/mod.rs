@@ -44,7 +44,7 @@ pub(crate) struct WorkspaceArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The cluster builds and tests each commit in isolation. A commit that fails changes nothing.\n\nExamples:\n  runi gitops add https://github.com/acme/orders.git\n  runi gitops add https://github.com/acme/all.git --branch release --path orders --env prod\n  runi gitops add https://github.com/acme/orders.git --as deployer --secret finance/git"
+    after_help = "The cluster builds and tests each commit in isolation. A commit that fails changes nothing.\n\nExamples:\n  runi gitops add https://github.com/acme/orders.git\n  runi gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod\n  runi gitops add https://github.com/acme/orders.git --as deployer --secret finance/git"
 )]
 pub(crate) struct AddArgs {
     /// HTTPS address of the repository
@@ -55,7 +55,7 @@ pub(crate) struct AddArgs {
     pub branch: String,
     /// Directory of the workspace in the repository
     #[arg(long, value_name = "DIR", default_value = ".")]
-    pub path: String,
+    pub subdirectory: String,
     /// Secret of the cluster with a token, or with USER:PASSWORD
     #[arg(long, value_name = "HERD/NAME")]
     pub secret: Option<String>,
@@ -104,7 +104,7 @@ impl GitopsCommand {
 
 fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
-    let directory = args.path.trim_start_matches("./").trim_end_matches('/');
+    let directory = args.subdirectory.trim_start_matches("./").trim_end_matches('/');
     let repository = Repository {
         workspace,
         environment,
@@ -120,7 +120,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
     let Repository { workspace, environment, url, branch, account, .. } =
         Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
     shell.status(Tone::Good, "Following", &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"));
-    shell.status(Tone::Note, "Next", "`runi gitops list` shows how far the cluster is");
+    shell.help("`runi gitops list` shows how far the cluster is");
     Ok(Exit::Ok)
 }
 
@@ -178,7 +178,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
         return Err(CommandError::environment(format!("the cluster cannot read the branch: {}", progress.unreachable)));
     }
     if progress.state() != State::Applied {
-        shell.status(Tone::Bad, "Not applied", &format!("the commit {}; the cluster runs what it ran before", short(&progress.head)));
+        shell.status(Tone::Bad, "Refused", &format!("the commit {}; the cluster runs what it ran before", short(&progress.head)));
         shell.error_text(&progress.reason);
         return Ok(Exit::Problems);
     }

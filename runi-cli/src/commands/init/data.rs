@@ -4,7 +4,7 @@ use super::Inferred;
 use crate::cli::Global;
 use crate::error::CommandError;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use runi_interop::import::{Format, Input, Options, import};
 use runi_interop::{annotate, contract_name, snake_case};
 use runi_lang::syntax::write;
@@ -123,7 +123,7 @@ impl Dataset {
             contract.fields.iter_mut().for_each(|field| field.rules = FieldRules::default());
         }
         for loss in &imported.losses {
-            shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
+            shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
         }
         let text = write::file(&imported.contracts).map_err(|error| CommandError::problems(error.to_string()))?;
         // The first word is the empty cell, which stays null.

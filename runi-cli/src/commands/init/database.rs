@@ -4,7 +4,7 @@ use super::{Inferred, workspace_name};
 use crate::database_tables::{self, Contracts};
 use crate::error::CommandError;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use runi_engine::connector::{Databases, Login, Postgres};
 use runi_engine::run::SecretOrigins;
 use runi_interop::import::Options;
@@ -73,7 +73,7 @@ struct Origin {
 fn workspace(origin: &Origin, (imported, contracts): Contracts, shell: &Shell) -> Result<Inferred, CommandError> {
     let Origin { name, arguments, settings } = origin;
     for loss in &imported.losses {
-        shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
+        shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
     }
     let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned()), ("Runi.toml".to_owned(), manifest)];

@@ -149,7 +149,7 @@ pub(super) fn created(path: &Path, files: usize, commands: &[&str], shell: &Shel
     shell.status(Tone::Good, "Created", &format!("a workspace in `{}` ({files} files)", path.display()));
     let place = if path == Path::new(".") { String::new() } else { format!(" -C {}", path.display()) };
     let commands: Vec<String> = commands.iter().map(|command| format!("runi{place} {command}")).collect();
-    shell.status(Tone::Note, "Next", &commands.join(" && "));
+    shell.help(&format!("run `{}`", commands.join(" && ")));
 }
 
 /// Writes a file, unless it exists.

@@ -57,7 +57,7 @@ pub(super) fn infer(target: &Path, from: &[PathBuf], shell: &Shell) -> Result<In
             continue;
         }
         for loss in &imported.losses {
-            shell.status(Tone::Warn, "Lost", &format!("{}: {}", loss.at, loss.message));
+            shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
         }
         contract.fields.iter_mut().for_each(|field| for_delta(&mut field.ty));
         let feature = format!(

@@ -37,6 +37,6 @@ pub(super) fn exec(args: &KeysGenerateArgs, global: &Global, shell: &Shell) -> R
         global,
     )?;
     shell.status(Tone::Good, "Created", &format!("the key `{}` in `{}`", args.name, keys::path(key)?.display()));
-    shell.status(Tone::Note, "Trusted", "`Runi.toml` has the public key; commit it, and then sign with `runi sign`");
+    shell.help("`Runi.toml` has the public key; commit it, and then sign with `runi sign`");
     Ok(Exit::Ok)
 }

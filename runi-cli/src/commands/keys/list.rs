@@ -5,7 +5,7 @@ use crate::comparison::today;
 use crate::error::{CommandError, Exit};
 use crate::keys;
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::Args;
 use runi_lang::workspace::manifest::{KeyOwner, TrustedKey};
 
@@ -24,7 +24,7 @@ pub(super) fn exec(args: &KeysListArgs, global: &Global, shell: &Shell) -> Resul
         return Ok(Exit::Ok);
     }
     if trusted.is_empty() {
-        shell.status(Tone::Note, "Empty", "this workspace trusts no key; `runi keys generate NAME` creates one");
+        shell.note("this workspace trusts no key; `runi keys generate NAME` creates one");
         return Ok(Exit::Ok);
     }
     let state = |key: &TrustedKey| match (key.revoked, key.until) {

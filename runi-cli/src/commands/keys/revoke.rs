@@ -26,7 +26,7 @@ pub(super) fn exec(args: &KeysRevokeArgs, global: &Global, shell: &Shell) -> Res
     // Whoever has the new key may also have the old one.
     let earlier = format!("{}-until-", args.name);
     for (name, _) in trusted.iter().filter(|(name, key)| name.starts_with(&earlier) && key.revoked.is_none()) {
-        shell.status(Tone::Warn, "Still trusted", &format!("the replaced key `{name}`; `runi keys revoke {name}` ends this, too"));
+        shell.warn(&format!("the replaced key `{name}` is still trusted; `runi keys revoke {name}` ends this, too"));
     }
     Ok(Exit::Ok)
 }

@@ -45,7 +45,7 @@ pub(super) fn exec(args: &KeysRotateArgs, global: &Global, shell: &Shell) -> Res
     // At once, so that no key has two names if this is interrupted.
     let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
     files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
-    shell.status(Tone::Good, "Replaced", &format!("the key `{}`; the old one is now `{kept}` and ends on {until}", args.name));
-    shell.status(Tone::Note, "Next", "commit `Runi.toml`, and copy it to where artifacts run");
+    shell.status(Tone::Good, "Rotated", &format!("the key `{}`; the old one is now `{kept}` and ends on {until}", args.name));
+    shell.help("commit `Runi.toml`, and copy it to where artifacts run");
     Ok(Exit::Ok)
 }

@@ -7,12 +7,12 @@ mod terminal;
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::Args;
 use origin::Origin;
 use runi_engine::error::EngineError;
 use runi_model::interval::Interval;
-use runi_repl::{Output, Session, is_complete, render};
+use runi_repl::{Note, Output, Session, is_complete, render};
 use signal_hook::consts::SIGINT;
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -123,12 +123,16 @@ impl<'a> Runner<'a> {
                 };
                 shell.print(&lines.iter().enumerate().map(style).collect::<String>());
                 if left_out > 0 {
-                    shell.status(Tone::Note, "Hidden", &format!("{}; see `:record`", plural(left_out as u64, "column")));
+                    shell.note(&format!("the table hides {}; see `:record`", plural(left_out as u64, "column")));
                 }
             }
         }
-        for (word, note) in &reply.notes {
-            shell.status(if *word == "Invalid" { Tone::Warn } else { Tone::Note }, word, note);
+        for note in &reply.notes {
+            match note {
+                Note::Info(text) => shell.note(text),
+                Note::Warning(text) => shell.warn(text),
+                Note::Help(text) => shell.help(text),
+            }
         }
         Ok(true)
     }

@@ -5,7 +5,7 @@ use crate::cli::{DataFormat, Global};
 use crate::commands::init;
 use crate::error::{CommandError, Exit};
 use crate::intervals::IntervalArgs;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use crate::{comparison, workspace};
 use runi_engine::error::Blame;
 use runi_engine::run::RunOptions;
@@ -67,7 +67,7 @@ impl Origin {
             }
         }
         for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
-            shell.status(Tone::Note, "Interval", &format!("{interval}; `--start` chooses another one"));
+            shell.note(&format!("the interval is {interval}; `--start` chooses another one"));
         }
         Ok(Ok(Catalog::of_workspace(
             pipelines,

@@ -4,7 +4,7 @@ use super::Runner;
 use super::origin::Origin;
 use super::preview::Previews;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use runi_repl::history::{self, History};
 use runi_repl::{Session, is_complete, render};
 use rustyline::completion::{Completer, Pair};
@@ -130,7 +130,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
         editor.bind_sequence(Event::Any, EventHandler::Conditional(Box::new(previews.clone())));
     }
     editor.set_helper(Some(Assistant { shared: Arc::clone(&shared), previews: previews.clone() }));
-    let history = History::open().inspect_err(|error| shell.status(Tone::Warn, "History", &format!("is not saved: {error}"))).ok();
+    let history = History::open().inspect_err(|error| shell.warn(&format!("the history is not saved: {error}"))).ok();
     for line in history.iter().flat_map(|(_, lines)| lines) {
         editor.add_history_entry(line).map_err(broken)?;
     }

@@ -68,7 +68,7 @@ pub(super) fn report(
         let share = coverage.share(*kind);
         let of = kind.map_or_else(String::new, |kind| format!(" of the kind `{}`", kind.as_str()));
         if share.total == 0 {
-            shell.status(Tone::Warn, "Warning", &format!("no item{of} is measured, so the minimum of {percent}% checks nothing"));
+            shell.warn(&format!("no item{of} is measured, so the minimum of {percent}% checks nothing"));
         } else if share.percent() < *percent {
             let error = CommandError::problems(format!("the tests cover {share}{of}, which is less than {percent}%"));
             shell.error(&error.hint("add rows for what is uncovered to an `Examples:` table or a golden"));

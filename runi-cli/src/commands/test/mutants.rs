@@ -42,7 +42,7 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
                 let failed: Vec<TestRuns> = failed.into_iter().map(|result| TestRuns::once(result, Duration::ZERO)).collect();
                 super::print(&failed, args.format, suite.root, shell)?;
             }
-            shell.status(Tone::Bad, "Stopped", &format!("{tests} failed without a mutant; make `runi test` pass first"));
+            shell.status(Tone::Bad, "Stopped", &format!("because {tests} failed without a mutant; make `runi test` pass first"));
             return Ok(Exit::Problems);
         }
     };
@@ -69,7 +69,7 @@ fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, she
         TestFormat::Markdown => shell.print(&markdown(&report)),
     }
     let (tone, exit) = if report.is_ok() { (Tone::Good, Exit::Ok) } else { (Tone::Bad, Exit::Problems) };
-    shell.status(tone, "Mutants", &format!("{} in {}", report.counts, elapsed(start)));
+    shell.status(tone, "Tested", &format!("the mutants: {} in {}", report.counts, elapsed(start)));
     Ok(exit)
 }
 

@@ -79,19 +79,15 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         shell.print(&format!("# {} ({})\n{covers}{}\n", example.scenario, example.path, example.text));
     }
     proposals.skipped.iter().for_each(|(scenario, reason)| shell.status(Tone::Warn, "Skipped", &format!("{scenario}: {reason}")));
-    proposals.unreached.iter().for_each(|item| shell.status(Tone::Note, "Unreached", &describe(item)));
+    proposals.unreached.iter().for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
     let count = plural(proposals.examples.len() as u64, "example");
     if proposals.examples.is_empty() {
         let why = if proposals.unreached.is_empty() { "the tests cover everything" } else { "no synthetic row covers anything new" };
-        shell.status(Tone::Good, "Unchanged", why);
+        shell.note(why);
         return Ok(Exit::Ok);
     }
     if !args.goldens.yes && !can_ask() {
-        shell.status(
-            Tone::Note,
-            "Pending",
-            &format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"),
-        );
+        shell.note(&format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"));
         return Ok(Exit::Differences);
     }
     if !args.goldens.yes && !matches!(ask(&format!("Add {count}? [y/N]"), shell)?.as_deref(), Some("y" | "yes")) {

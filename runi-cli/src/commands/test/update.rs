@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::Shell;
 use clap::Args;
 use runi_test::Updates;
 use runi_test::report::TestResult;
@@ -63,7 +63,7 @@ impl UpdateArgs {
                 self.accept_all(&mut updates, &pending, results, shell)?
             };
             for place in updates.end_round(results) {
-                shell.status(Tone::Note, "Untested", &format!("the golden at {place} reads an updated file; run `runi test`"));
+                shell.note(&format!("the golden at {place} reads an updated file; run `runi test`"));
             }
             if !goes_on {
                 return Ok(());
@@ -101,11 +101,7 @@ impl UpdateArgs {
         let why = if self.update { "nothing was written, because Runi can only ask in a terminal; " } else { "" };
         let flags = if can_ask() { "--review" } else { "--update --yes" };
         let goldens = plural(pending as u64, "golden");
-        shell.status(
-            Tone::Note,
-            "Pending",
-            &format!("{goldens} would change; {why}if the output is right, run `runi test{names} {flags}`"),
-        );
+        shell.note(&format!("{goldens} would change; {why}if the output is right, run `runi test{names} {flags}`"));
     }
 }
 

@@ -69,7 +69,7 @@ impl Events<'_> {
     pub(super) fn not_run(&self, slug: &str, message: &str) {
         self.print(
             || json!({ "event": "not_run", "slug": slug, "message": message }),
-            |shell| shell.status(Tone::Warn, "Not run", message),
+            |shell| shell.status(Tone::Warn, "Skipped", message),
         );
     }
 

@@ -83,7 +83,7 @@ pub(super) fn run(
         }
         Event::Waiting { pipeline, wait } => {
             let wait = runi_model::scalar::Duration { ms: wait.as_millis() as u64 };
-            events.shell.status(Tone::Warn, "Retry", &format!("`{}` in {wait}", pipeline.slug));
+            events.shell.status(Tone::Warn, "Retrying", &format!("`{}` in {wait}", pipeline.slug));
         }
         Event::NotRun(scenario) => {
             events.not_run(&scenario.slug, &reason(scenario));

@@ -72,9 +72,9 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     cluster.text(root, &["apply", "--wait"]);
     space.write("data/rows.csv", "id\none\n");
     assert!(!cluster.run(root, &["trigger", "--wait"]).status.success());
-    cluster.expect("bob", root, &["annotate", "out/ours.csv", "why", "<b>No ids"], 0, "Stored");
-    cluster.expect("bob", root, &["annotate", "out/ours.csv", "a b", "text"], 2, "known-issue");
-    cluster.expect("cat", root, &["annotate", "out/ours.csv", "why", "text"], 1, "`write:annotations`");
+    cluster.expect("bob", root, &["catalog", "out/ours.csv", "--annotate", "why=<b>No ids"], 0, "Stored");
+    cluster.expect("bob", root, &["catalog", "out/ours.csv", "--annotate", "a b=text"], 2, "known-issue");
+    cluster.expect("cat", root, &["catalog", "out/ours.csv", "--annotate", "why=text"], 1, "`write:annotations`");
 
     let describe =
         |account, place| serde_json::from_str::<Value>(&cluster.run_as(account, root, &["catalog", place, "--format", "json"]).1).unwrap();
@@ -126,7 +126,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     assert!(cluster.page("ada", "index.html?health=failed&find=THEIRS").1.contains("whose output it reads, has failed"));
     assert!(cluster.page("ada", "index.html?health=good&page=99").1.contains("0 datasets"));
 
-    cluster.expect("bob", root, &["annotate", "out/ours.csv", "why", "--remove"], 0, "Removed");
+    cluster.expect("bob", root, &["catalog", "out/ours.csv", "--annotate", "why="], 0, "Removed");
     assert!(describe("bob", "out/ours.csv")["details"]["annotations"].is_null());
     cluster.expect("bob", root, &["audit", "--herd", "team"], 0, "removed the annotation `why` of `out/ours.csv`");
 }

@@ -103,7 +103,7 @@ fn only_good_commits_of_a_branch_are_applied() {
         ("https://ada:hunter2@example.com/a.git", "--branch=main", "must not contain credentials"),
         ("https://example.com\\@localhost/a.git", "--branch=main", "write the address as"),
         ("https://example.com/a.git", "--branch=--upload-pack=id", "not the name of a branch"),
-        ("https://example.com/a.git", "--path=../other", "not a directory in the repository"),
+        ("https://example.com/a.git", "--subdirectory=../other", "not a directory in the repository"),
         ("https://example.com/a.git", "--secret=hunter2", "no secret with this name"),
     ] {
         assert!(!cluster.says(root, &["gitops", "add", "--workspace", "other", option, "--", url], 2, part).contains(PASSWORD));
@@ -179,7 +179,7 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
     let mut cluster = Cluster::new();
     cluster.add_three(root);
     cluster.store_secret(root, "team/git");
-    cluster.text(root, &["gitops", "add", &serve(space.root()), "--secret", "team/git", "--path", "teams/one", "--every", "1s"]);
+    cluster.text(root, &["gitops", "add", &serve(space.root()), "--secret", "team/git", "--subdirectory", "teams/one", "--every", "1s"]);
     cluster.says(root, &["gitops", "sync"], 0, "Applied");
 
     space.replace("teams/one/features/all.dsl", "out/ours.csv", "out/new.csv");

@@ -135,11 +135,11 @@ Scenario: load
     assert!(cluster.page("ola", "quarantine.html").1.contains(command));
     let with = |options: &[&'static str]| command.split(' ').chain(options.iter().copied()).collect::<Vec<_>>();
 
-    cluster.expect("ron", root, &with(&["--export", "mended.jsonl"]), 0, "Exported 2 records");
-    assert!(!space.text("mended.jsonl").contains("example.com"));
-    space.replace("mended.jsonl", "\"age\":\"-1\"", "\"age\":1");
-    space.replace("mended.jsonl", "\"email\":\"***\",\"age\":\"-2\"", &format!("\"email\":\"{ANN}\",\"age\":2"));
-    let replay = with(&["--from", "mended.jsonl"]);
+    cluster.expect("ron", root, &with(&["--export", "corrected.jsonl"]), 0, "Exported 2 records");
+    assert!(!space.text("corrected.jsonl").contains("example.com"));
+    space.replace("corrected.jsonl", "\"age\":\"-1\"", "\"age\":1");
+    space.replace("corrected.jsonl", "\"email\":\"***\",\"age\":\"-2\"", &format!("\"email\":\"{ANN}\",\"age\":2"));
+    let replay = with(&["--from", "corrected.jsonl"]);
     cluster.expect("ron", root, &replay, 1, "that can `replay:rows`");
     cluster.expect("ola", root, &replay, 0, "replay");
     cluster.expect("ola", root, &replay, 0, "Skipped 2 records");
@@ -151,7 +151,7 @@ Scenario: load
     cluster.expect("ola", root, &["catalog", "out/all"], 0, "succeeded (replay)");
     assert!(cluster.page("ola", "runs.html").1.contains("(replay)"));
     cluster.expect("ola", root, &["audit", "--herd", "team"], 0, "replayed 2 records");
-    std::fs::remove_file(space.path("mended.jsonl")).unwrap();
+    std::fs::remove_file(space.path("corrected.jsonl")).unwrap();
     [root, cluster.home.path()].iter().for_each(|directory| assert_nowhere(directory, "ann-7b3e91d04c"));
 }
 
@@ -201,8 +201,8 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
     let cluster = start(root);
     let (code, text) = cluster.end_of_job(&cluster.start_erasure(" "));
     assert!(code == 2 && text.contains("has no value"), "{text}");
-    cluster.text(root, &["replay", "load", "--cluster", "--export", "mended.jsonl"]);
-    let mut record: Value = serde_json::from_str(&space.text("mended.jsonl")).unwrap();
+    cluster.text(root, &["replay", "load", "--cluster", "--export", "corrected.jsonl"]);
+    let mut record: Value = serde_json::from_str(&space.text("corrected.jsonl")).unwrap();
     record["record"] = serde_json::json!({ "id": 2, "email": ANN, "age": 1 });
 
     cluster.text(root, &["cluster", "drain", "one"]);
@@ -212,14 +212,14 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
     let evidence = cluster.text(root, &["evidence", "--framework", "gdpr"]);
     assert!(evidence.contains(&format!("ended the erasure {cancelled}")), "{evidence}");
 
-    let replay = Replay { scenario: "load".to_owned(), action: Action::Mended.into(), records: record.to_string(), ..Replay::default() };
+    let replay = Replay { scenario: "load".to_owned(), action: Action::Corrected.into(), records: record.to_string(), ..Replay::default() };
     cluster.start_job(StartJobRequest { replay: Some(replay), ..StartJobRequest::default() });
     let erasure = cluster.start_erasure(ANN);
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
     let (_, text) = cluster.end_of_job(&erasure);
     cluster.expect("ola", root, &["audit", "--herd", "team"], 0, "replayed 1 record");
     assert!(cluster.text(root, &["logs", &erasure]).contains("out/all"), "{text}");
-    assert!(space.table("out/all").len() == 1 && !text.contains("Not found"), "{text}");
+    assert!(space.table("out/all").len() == 1 && !text.contains("no place has this value"), "{text}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
         let others = |not: &str| Vec::from_iter(addresses.iter().filter(|(name, _)| *name != not).map(|(_, address)| address.clone()));
         let wait_for_next = |cluster: &Cluster, hour: i64| {
             let next = Timestamp { seconds: first + hour * HOUR, nanos: 0 }.to_string();
-            cluster.wait_for(root, &["schedules", "--format", "json"], |text| text.matches(&next).count() == 2);
+            cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| text.matches(&next).count() == 2);
         };
         // A time would wait for the runs of `runi apply`.
         cluster.text(root, &["apply"]);

@@ -60,7 +60,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
     cluster.says(root, &["apply"], 1, "an override does not fit this version: there is no variable `least`");
 
     cluster.expect("rita", root, &["config", "unset", "least"], 1, "`apply:scenarios`");
-    cluster.expect("dev", root, &["config", "unset", "least"], 0, "Ended");
+    cluster.expect("dev", root, &["config", "unset", "least"], 0, "Removed the override");
     // On a slow machine, a near end can be over before the cluster gets it.
     let ends_in = |seconds: u64| cluster.run(root, &["config", "set", "place", "spare", "--until", &in_seconds(seconds)]).status.success();
     assert!([2, 10, 60].into_iter().any(ends_in));

@@ -53,7 +53,7 @@ fn decisions_are_repeated_with_what_was_known_then() {
     cluster.text(root, &["apply", "--wait"]);
     let why = |cluster: &Cluster| {
         let output = cluster.run(root, &["why", "second"]);
-        assert!(output.status.success() && !errors(&output).contains("Differs"), "{}", errors(&output));
+        assert!(output.status.success() && !errors(&output).contains("this version of Runi decides"), "{}", errors(&output));
         String::from_utf8(output.stdout).unwrap()
     };
     let before = why(&cluster);

@@ -31,7 +31,7 @@ fn a_workspace_runs_on_a_cluster() {
     assert_eq!(states, ["SUCCEEDED", "SUCCEEDED"]);
     let record: Value = serde_json::from_str(listed[0]["lastRun"]["record"].as_str().unwrap()).unwrap();
     assert_eq!((record["slug"].as_str(), record["status"].as_str()), (Some(SCENARIO), Some("succeeded")));
-    assert!(cluster.text(root, &["logs", SCENARIO]).contains("Artifact"));
+    assert!(cluster.text(root, &["logs", SCENARIO]).contains("the artifact"));
     assert!(cluster.text(root, &["why", SCENARIO]).contains("waits for `validate-and-enrich-trades`"));
 
     // Without a change, nothing runs again, not even after a crash.
@@ -100,7 +100,7 @@ fn a_failed_run_stops_those_that_read_its_output() {
     std::fs::remove_file(space.path("data/instruments.csv")).unwrap();
     let failed = cluster.run(root, &["trigger", "--wait"]);
     let text = errors(&failed);
-    assert!(failed.status.code() == Some(1) && text.contains("instruments.csv") && text.contains("Not run"), "{text}");
+    assert!(failed.status.code() == Some(1) && text.contains("instruments.csv") && text.contains("Skipped"), "{text}");
     assert!(errors(&cluster.run(root, &["cancel", SCENARIO])).contains("had already skipped"));
 }
 

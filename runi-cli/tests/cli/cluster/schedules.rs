@@ -87,7 +87,7 @@ impl Cluster {
 
     /// Waits until a schedule has this time next.
     fn wait_for_next(&self, root: &Path, time: &str) {
-        self.wait_for(root, &["schedules", "--format", "json"], |text| list(text).iter().any(|schedule| schedule["next"] == time));
+        self.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| list(text).iter().any(|schedule| schedule["next"] == time));
     }
 }
 
@@ -131,22 +131,26 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         std::fs::remove_file(space.path(&file)).unwrap();
         set(4, 9);
         cluster.wait_for(root, &["runs", "--cluster"], |runs| runs.contains("failed"));
-        cluster.wait_for(root, &["schedules", "--format", "json"], |text| text.matches("lateSeconds").count() == 1);
-        let late = cluster.run(root, &["schedules", "--late", "--format", "json"]);
+        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| text.matches("lateSeconds").count() == 1);
+        let late = cluster.run(root, &["ps", "--late", "--format", "json"]);
         let (code, late) = (late.status.code(), list(&String::from_utf8_lossy(&late.stdout)));
         assert!(code == Some(1) && late.len() == 1 && late[0]["lateSeconds"].as_i64().unwrap() >= 2 * HOUR + 1790, "{late:?}");
         assert!(late[0]["reason"].as_str().unwrap().contains(&file), "{late:?}");
         assert_eq!(cluster.text(root, &["plan"]).trim(), "");
         space.write(&file, rows);
         cluster.text(root, &["trigger", "load", "--start", &day[3].to_string(), "--wait"]);
-        cluster.wait_for(root, &["schedules", "--format", "json"], |text| !text.contains("lateSeconds"));
+        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| !text.contains("lateSeconds"));
 
         // Another time alone runs nothing, and a pause stays.
         cluster.text(root, &["pause", "load"]);
         space.replace("features/days.dsl", "0 6 * * *", "0 7 * * *");
         let applied = cluster.run(root, &["apply"]);
         assert_eq!(String::from_utf8_lossy(&applied.stdout).trim(), "~ load  (another schedule, does not run, herd `team`)");
-        assert!(errors(&applied).contains("0 runs") && cluster.text(root, &["schedules"]).contains("paused by"), "{}", errors(&applied));
+        assert!(
+            errors(&applied).contains("0 runs") && cluster.text(root, &["ps", "--schedules"]).contains("paused by"),
+            "{}",
+            errors(&applied)
+        );
         cluster.wait_for_next(root, &format!("{}T07:00:00Z", day[5]));
         set(5, 12);
         cluster.text(root, &["resume", "load"]);
@@ -220,9 +224,9 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     cluster.expect("rita", root, &["pause", "copy"], 1, "that can `pause:schedules`");
     cluster.expect("gus", root, &["pause", "cpoy"], 2, "did you mean `copy`?");
     cluster.expect("gus", root, &["pause", "copy"], 0, "");
-    cluster.expect("rita", root, &["schedules"], 0, "paused by gus");
-    cluster.expect("eve", root, &["schedules"], 0, "no scenario that you may see");
-    cluster.expect("eve", root, &["resume", "copy"], 2, "`runi schedules` lists them");
+    cluster.expect("rita", root, &["ps", "--schedules"], 0, "paused by gus");
+    cluster.expect("eve", root, &["ps", "--schedules"], 0, "no scenario that you may see");
+    cluster.expect("eve", root, &["resume", "copy"], 2, "`runi ps --schedules` lists them");
     let audit = cluster.text(root, &["audit", "--herd", "team"]);
     assert!(audit.contains("paused copy of `team`") && audit.contains(&format!("from {one} to {one} again")), "{audit}");
 }

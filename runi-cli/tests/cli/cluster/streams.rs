@@ -193,7 +193,7 @@ fn a_run_that_waits_for_a_stream_says_so_and_gets_its_turn() {
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     cluster.wait_for(root, &["ps"], |text| text.contains("the stream `clicks` keeps its room"));
-    assert!(!errors(&cluster.run(root, &["why", "reader"])).contains("Differs"));
+    assert!(!errors(&cluster.run(root, &["why", "reader"])).contains("this version of Runi decides"));
 
     // The leader dies, and comes back with shorter runs.
     cluster.kill("one");

@@ -107,9 +107,9 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     assert_eq!(sum(&bob, &["runi_stage_rows_total", "domain=\"shop\"", "stage=\"rows\",contract=\"Row\",outcome=\"passed\""]), 1.0);
     assert_eq!(sum(&bob, &["runi_slice_cpu_seconds_total"]), cpu);
     let (_, seen) = cluster.run_as("cy", root, &["cost", "--by", "dataset", "--from", "2020-01-01"]);
-    assert!(seen.contains("out/ours.csv") && seen.contains("No prices") && !seen.contains("theirs"), "{seen}");
+    assert!(seen.contains("out/ours.csv") && seen.contains("has no prices") && !seen.contains("theirs"), "{seen}");
     cluster.expect("cy", root, &["cost", "--herd", "other"], 1, "`read:cost`");
-    cluster.expect("bob", root, &["cost", "--from", "2020-01-01"], 0, "Empty");
+    cluster.expect("bob", root, &["cost", "--from", "2020-01-01"], 0, "no run has ended");
     cluster.expect("cy", root, &["cost", "--format", "focus"], 1, "runi cost set-prices");
     cluster.expect("cy", root, &["cost", "set-prices", "--currency", "EUR"], 1, "only administrators");
 
@@ -125,7 +125,7 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         );
         assert!(total(&report, "memoryGbSeconds") > 0.0, "{report}");
     }
-    assert!(cluster.json(root, &["cost", "--to", "2020-01-31"])["lines"].is_null());
+    assert!(cluster.json(root, &["cost", "--until", "2020-01-31"])["lines"].is_null());
     assert!(!cluster.run(root, &["cost", "set-prices", "--currency", "USD"]).status.success());
     assert!(cluster.text(root, &["audit"]).contains("set the prices from 2020-01-01 on"));
     let focus = cluster.text(root, &["cost", "--herd", "team", "--from", "2020-01-01", "--format", "focus"]);

@@ -77,9 +77,9 @@ fn an_error_stays_in_the_quarantine_until_it_is_mended() {
     space.replace("features/copy.dsl", "type=csv, path=\"out/rows.csv\"", "type=delta, path=\"out/rows\", mode=append");
     space.replace("features/copy.dsl", "type=json, path=\"out/bad.jsonl\"", "type=delta, path=\"out/bad\", mode=append");
     space.runi(&["run"]).exits(0);
-    space.runi(&["replay", "copy-rows", "--export", "mended.jsonl"]).exits(0);
-    space.replace("mended.jsonl", "#FORMULA without a value in cell D9", "1,25");
-    space.runi(&["replay", "copy-rows", "--from", "mended.jsonl"]).exits(1);
+    space.runi(&["replay", "copy-rows", "--export", "corrected.jsonl"]).exits(0);
+    space.replace("corrected.jsonl", "#FORMULA without a value in cell D9", "1,25");
+    space.runi(&["replay", "copy-rows", "--from", "corrected.jsonl"]).exits(1);
     let rows = space.table("out/rows");
     let west = rows.iter().find(|row| row["region"].as_deref() == Some("West")).unwrap();
     assert_eq!((rows.len(), west["sold amount"].as_deref(), west["filename"].as_deref()), (5, Some("1.25"), Some("data/r.ods")));

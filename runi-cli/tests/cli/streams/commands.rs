@@ -64,3 +64,19 @@ fn following_prints_each_batch_and_writes_metrics_until_a_signal() {
     assert_eq!(seen, [3, 6]);
     assert!(metrics.lines().any(|line| line.starts_with("runi_stream_held_rows{") && line.ends_with(" 1")), "{metrics}");
 }
+
+#[test]
+fn a_diff_says_which_changes_stop_a_stream() {
+    for (from, to, stops) in
+        [("@window(1m", "@window(2m", true), ("events/", "others/", true), ("10s", "20s", false), ("count(*)", "count(*) * 2", false)]
+    {
+        let space = space(&["@window(1m, on=at, watermark=10s)", COUNT, SINKS]);
+        arrive(&space, "a", &[1, 2, 75]);
+        space.write("others/a.jsonl", event(80, "ann", 80, 1) + "\n");
+        let space = space.committed();
+        space.runi(&["run"]).exits(0);
+        space.replace(FEATURE, from, to);
+        let (diff, run) = (space.runi(&["diff", "-v"]), space.runi(&["run"]));
+        assert_eq!([diff.stdout.contains("E1802"), run.stderr.contains("E1802")], [stops; 2], "{to}: {}{}", diff.stdout, run.stderr);
+    }
+}

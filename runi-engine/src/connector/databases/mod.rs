@@ -29,7 +29,7 @@ mod write;
 
 pub(crate) use erase::what_remains;
 
-use super::{Connector, Login, Sink, Target};
+use super::{Connector, InUse, Login, Sink, Target, in_use};
 use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::run::SecretOrigins;
@@ -41,14 +41,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
 /// The databases of MySQL and Snowflake in an environment, and the database files of a workspace.
 #[derive(Debug)]
 pub struct Databases(Arc<Shared>);
-
-/// What the runs of a process share for as long as one of them uses it.
-type InUse<K, V> = Mutex<BTreeMap<K, Weak<V>>>;
 
 /// The first part of each key is that of a [`Site`](site::Site).
 #[derive(Debug)]
@@ -96,18 +93,6 @@ impl Databases {
         };
         found().map_err(address.failed("read"))
     }
-}
-
-/// The value that is in use for a key, or a new one.
-fn in_use<K: Ord, V>(all: &InUse<K, V>, key: K, new: impl FnOnce() -> Result<V, EngineError>) -> Result<Arc<V>, EngineError> {
-    let mut all = crate::lock(all);
-    all.retain(|_, value| value.strong_count() > 0);
-    if let Some(found) = all.get(&key).and_then(Weak::upgrade) {
-        return Ok(found);
-    }
-    let new = Arc::new(new()?);
-    all.insert(key, Arc::downgrade(&new));
-    Ok(new)
 }
 
 impl Connector for Databases {

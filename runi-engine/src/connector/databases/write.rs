@@ -9,9 +9,8 @@ use super::site::{Address, Site};
 use super::transaction::Transaction;
 use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
+use crate::sink::{Batch, Published, SinkSpec, TempDirectory};
 use crate::sql::types::from_arrow;
-use arrow::array::RecordBatch;
 use arrow::datatypes::FieldRef;
 use runi_model::ir::WriteMode;
 use runi_model::schema::Column;
@@ -19,13 +18,6 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-#[derive(Debug)]
-struct TableSink {
-    writer: FormatWriter,
-    stage: Stage,
-}
-
-/// Dropping it removes the staged rows, unless a publish journal needs them.
 #[derive(Debug)]
 struct Stage {
     shared: Arc<Shared>,
@@ -63,7 +55,7 @@ pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn 
     }
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
     let (shared, load, interrupt) = (Arc::clone(shared), Load::new(spec, changes, file), Arc::clone(&spec.interrupt));
-    Ok(Box::new(TableSink { writer, stage: Stage { shared, address, site, load, interrupt, transaction: None, directory, claim } }))
+    Ok(staged::sink(writer, address.shown.clone(), Stage { shared, address, site, load, interrupt, transaction: None, directory, claim }))
 }
 
 /// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
@@ -73,32 +65,10 @@ fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> 
     }
 }
 
-impl Sink for TableSink {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        self.writer.write(batch)
-    }
-
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, mut stage } = *self;
-        let published = Published { path: stage.address.shown.clone().into(), ..writer.finish()? };
-        (stage.load.rows, stage.load.digest) = (published.rows, published.digest.clone());
-        Ok(Box::new(StagedTable { published, stage }))
-    }
-}
-
-#[derive(Debug)]
-struct StagedTable {
-    published: Published,
-    stage: Stage,
-}
-
-impl StagedOutput for StagedTable {
-    fn published(&self) -> Published {
-        self.published.clone()
-    }
-
-    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { shared, address, site, load, interrupt, transaction, claim, .. } = &mut self.stage;
+impl staged::Stage for Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Stage { shared, address, site, load, interrupt, transaction, claim, .. } = self;
+        (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check().map_err(address.failed("write"))?;
         let transaction = transaction.insert(Transaction::of(shared, site, &load.run, interrupt)?);
         let prepared = transaction
@@ -107,7 +77,7 @@ impl StagedOutput for StagedTable {
         serde_json::to_value(&*load).map_err(EngineError::engine("cannot plan a publish"))
     }
 
-    fn keep(&mut self, is_needed: bool) {
-        self.stage.directory.keep(is_needed);
+    fn directory(&mut self) -> &mut TempDirectory {
+        &mut self.directory
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Kafka;
 use super::client::{Events, Reported};
+use crate::connector::staged;
 use crate::error::EngineError;
 use crate::lock;
 use crate::sink::{Ending, messages};
@@ -10,7 +11,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{self, BufReader, ErrorKind, Seek};
+use std::io::{self, BufReader};
 use std::time::Duration;
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -54,7 +55,8 @@ pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending,
     if receipt.exists() {
         return Ok(Ending::Published);
     }
-    let file = if plan.file.starts_with(".runi/") { open(&path, &plan.digest).map_err(unreadable())? } else { None };
+    let is_staged = plan.file.starts_with(".runi/");
+    let file = if is_staged { staged::unchanged(&kafka.root, &plan.file, &plan.digest).map_err(unreadable())? } else { None };
     let Some(file) = file else { return Ok(Ending::refused("was not written: its staged messages are gone, or were changed")) };
     let (cluster, topic) = kafka.find(&plan.connection, &plan.address)?;
     // This notices dead brokers much sooner than the producer.
@@ -77,17 +79,6 @@ pub(super) fn publish(plan: &serde_json::Value, kafka: &Kafka) -> Result<Ending,
         }
         _ => Err(cluster.failure(Some(&error), producer.context())),
     }
-}
-
-/// `None` if the file is gone or was changed. The journal is sealed, but the file is not.
-fn open(path: &std::path::Path, digest: &str) -> io::Result<Option<File>> {
-    let mut file = match File::open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
-    let is_same = crate::digest(blake3::Hasher::new().update_reader(&file)?.finalize()) == digest;
-    file.rewind()?;
-    Ok(is_same.then_some(file))
 }
 
 /// Waits until the brokers have confirmed all messages. Returns the first error of Kafka.

@@ -3,21 +3,12 @@
 use super::client::Cluster;
 use super::produce::Plan;
 use super::{Kafka, topic};
-use crate::connector::{Sink, display_path};
+use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory, messages};
-use arrow::array::RecordBatch;
+use crate::sink::{Batch, Published, SinkSpec, TempDirectory, messages};
 use runi_model::ir::{MessageFormat, WriteMode};
-use std::fs::OpenOptions;
 use std::sync::Arc;
 
-#[derive(Debug)]
-struct TopicSink {
-    writer: FormatWriter,
-    stage: Stage,
-}
-
-/// Dropping it removes the staged messages, unless a publish journal needs them.
 #[derive(Debug)]
 struct Stage {
     cluster: Arc<Cluster>,
@@ -44,52 +35,18 @@ pub(super) fn open(spec: &SinkSpec<'_>, kafka: &Kafka) -> Result<Box<dyn Sink>, 
         return Err(EngineError::io("write", address)(std::io::Error::other(why)));
     }
     let schema = messages::schema(settings.format, &spec.schema).map_err(|why| EngineError::sink(spec.name, why))?;
-    let root = kafka.root.canonicalize().map_err(EngineError::io("read", &kafka.root))?;
-    let directory = TempDirectory::create(&root)?;
-    let path = directory.path().join("messages");
-    let mut options = OpenOptions::new();
-    // Other users may have no right to read the topic.
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.create_new(true).write(true).open(&path).map_err(EngineError::io("create", &path))?;
-    let plan = Plan {
-        connection: settings.connection.clone(),
-        address: address.clone(),
-        file: display_path(&root, &path),
-        batch: spec.run_id.to_owned(),
-        ..Plan::default()
-    };
+    let (writer, directory, file) = staged::create_named(spec, &kafka.root, "messages")?;
+    let (connection, batch) = (settings.connection.clone(), spec.run_id.to_owned());
+    let plan = Plan { connection, address: address.clone(), file, batch, ..Plan::default() };
     let schema = schema.map(|text| (settings.format, text));
     let stage = Stage { cluster, sink: spec.name.to_owned(), topic: name.to_owned(), schema, again: spec.again, plan, directory };
-    Ok(Box::new(TopicSink { writer: FormatWriter::new(spec, &path, file)?, stage }))
+    Ok(staged::sink(writer, address.clone(), stage))
 }
 
-impl Sink for TopicSink {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        self.writer.write(batch)
-    }
-
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, mut stage } = *self;
-        let published = Published { path: stage.plan.address.clone().into(), ..writer.finish()? };
-        (stage.plan.messages, stage.plan.digest) = (published.rows, published.digest.clone());
-        Ok(Box::new(StagedMessages { published, stage }))
-    }
-}
-
-#[derive(Debug)]
-struct StagedMessages {
-    published: Published,
-    stage: Stage,
-}
-
-impl StagedOutput for StagedMessages {
-    fn published(&self) -> Published {
-        self.published.clone()
-    }
-
-    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { cluster, sink, topic, schema, again, plan, .. } = &mut self.stage;
+impl staged::Stage for Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Stage { cluster, sink, topic, schema, again, plan, .. } = self;
+        (plan.messages, plan.digest) = (written.rows, written.digest.clone());
         if let Some((format, text)) = schema.as_ref().filter(|_| plan.messages > 0) {
             let registry = cluster.registry.as_ref().ok_or_else(|| EngineError::NoConnection { connection: plan.connection.clone() })?;
             plan.schema = Some(registry.register(topic, *format, text)?.map_err(|why| EngineError::sink(sink, why))?);
@@ -98,7 +55,7 @@ impl StagedOutput for StagedMessages {
         serde_json::to_value(&*plan).map_err(EngineError::engine("cannot plan a publish"))
     }
 
-    fn keep(&mut self, is_needed: bool) {
-        self.stage.directory.keep(is_needed);
+    fn directory(&mut self) -> &mut TempDirectory {
+        &mut self.directory
     }
 }

@@ -18,7 +18,7 @@ mod stream;
 mod transaction;
 mod write;
 
-use super::{ChangeFeed, Connector, Sink, Target};
+use super::{ChangeFeed, Connector, InUse, Sink, Target, in_use};
 use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::run::SecretOrigins;
@@ -32,8 +32,8 @@ use session::Session;
 use state::STATE;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
-use transaction::Transactions;
+use std::sync::{Arc, Mutex};
+use transaction::Transaction;
 
 /// How to log in to a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,9 +54,10 @@ struct Databases {
     secrets: SecretOrigins,
     root: PathBuf,
     /// All sources that are open at the same time see the same rows.
-    snapshots: Mutex<BTreeMap<String, Weak<Snapshot>>>,
+    snapshots: InUse<String, Snapshot>,
     holders: claim::Holders,
-    transactions: Transactions,
+    /// By connection and run.
+    transactions: InUse<(String, String), Transaction>,
 }
 
 impl Postgres {
@@ -96,13 +97,7 @@ impl Databases {
     }
 
     fn snapshot(&self, connection: &str, address: &str) -> Result<Arc<Snapshot>, EngineError> {
-        let mut snapshots = crate::lock(&self.snapshots);
-        if let Some(open) = snapshots.get(connection).and_then(Weak::upgrade) {
-            return Ok(open);
-        }
-        let new = Arc::new(Snapshot::take(self.session(connection, "read", address)?)?);
-        snapshots.insert(connection.to_owned(), Arc::downgrade(&new));
-        Ok(new)
+        in_use(&self.snapshots, connection.to_owned(), || Snapshot::take(self.session(connection, "read", address)?))
     }
 }
 

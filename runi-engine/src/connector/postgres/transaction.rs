@@ -6,7 +6,7 @@
 use super::Databases;
 use super::load::Load;
 use super::session::{Session, StagedRows, refusal};
-use crate::connector::staged;
+use crate::connector::{in_use, staged};
 use crate::error::EngineError;
 use crate::sink::{Batch, Ending};
 use serde::Deserialize;
@@ -19,9 +19,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use uuid::Uuid;
 
-/// The open transactions, by connection and run.
-pub(super) type Transactions = Mutex<BTreeMap<(String, String), Weak<Transaction>>>;
-
 #[derive(Debug)]
 pub(super) struct Transaction {
     session: Session,
@@ -32,17 +29,11 @@ pub(super) struct Transaction {
 impl Transaction {
     /// The transaction of the run to which a load belongs.
     pub(super) fn of(load: &Load, databases: &Databases) -> Result<Arc<Self>, EngineError> {
-        let key = (load.connection.clone(), load.run.clone());
-        let mut open = crate::lock(&databases.transactions);
-        open.retain(|_, transaction| transaction.strong_count() > 0);
-        if let Some(found) = open.get(&key).and_then(Weak::upgrade) {
-            return Ok(found);
-        }
-        let session = databases.session(&load.connection, "write", &load.address)?;
-        session.execute("begin")?;
-        let new = Arc::new(Self { session, endings: Mutex::default() });
-        open.insert(key, Arc::downgrade(&new));
-        Ok(new)
+        in_use(&databases.transactions, (load.connection.clone(), load.run.clone()), || {
+            let session = databases.session(&load.connection, "write", &load.address)?;
+            session.execute("begin")?;
+            Ok(Self { session, endings: Mutex::default() })
+        })
     }
 
     /// Makes the changes of a load. `root` is the workspace.

@@ -9,19 +9,11 @@ use super::transaction::Transaction;
 use super::{Databases, Table, state};
 use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
-use arrow::array::RecordBatch;
+use crate::sink::{Batch, Published, SinkSpec, TempDirectory};
 use runi_model::sql::quote_name;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-#[derive(Debug)]
-struct TableSink {
-    writer: FormatWriter,
-    stage: Stage,
-}
-
-/// Dropping it removes the staged rows, unless a publish journal needs them.
 #[derive(Debug)]
 struct Stage {
     databases: Arc<Databases>,
@@ -50,35 +42,13 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     let (writer, directory, file) = staged::create(spec, &databases.root)?;
     let load = Load::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
-    Ok(Box::new(TableSink { writer, stage: Stage { databases, load, interrupt, transaction: None, directory, claim } }))
+    Ok(staged::sink(writer, address.to_owned(), Stage { databases, load, interrupt, transaction: None, directory, claim }))
 }
 
-impl Sink for TableSink {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        self.writer.write(batch)
-    }
-
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
-        let Self { writer, mut stage } = *self;
-        let published = Published { path: stage.load.address.clone().into(), ..writer.finish()? };
-        (stage.load.rows, stage.load.digest) = (published.rows, published.digest.clone());
-        Ok(Box::new(StagedTable { published, stage }))
-    }
-}
-
-#[derive(Debug)]
-struct StagedTable {
-    published: Published,
-    stage: Stage,
-}
-
-impl StagedOutput for StagedTable {
-    fn published(&self) -> Published {
-        self.published.clone()
-    }
-
-    fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { databases, load, interrupt, transaction, claim, .. } = &mut self.stage;
+impl staged::Stage for Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
+        let Stage { databases, load, interrupt, transaction, claim, .. } = self;
+        (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check()?;
         let transaction = transaction.insert(Transaction::of(load, databases)?);
         if let Err(error) = transaction.prepare(load, batch, &databases.root, interrupt) {
@@ -87,7 +57,7 @@ impl StagedOutput for StagedTable {
         serde_json::to_value(&*load).map_err(EngineError::engine("cannot plan a publish"))
     }
 
-    fn keep(&mut self, is_needed: bool) {
-        self.stage.directory.keep(is_needed);
+    fn directory(&mut self) -> &mut TempDirectory {
+        &mut self.directory
     }
 }

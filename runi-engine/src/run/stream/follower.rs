@@ -192,7 +192,7 @@ impl Open<'_> {
         let after = State {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + count,
-            shape: pipeline.stream.as_ref().map(super::state::shape).unwrap_or_default(),
+            shape: pipeline.stream.as_ref().map(runi_model::ir::Stream::shape).unwrap_or_default(),
             sources: vec![source],
             ..State::default()
         };

@@ -341,7 +341,7 @@ impl<'p> Open<'p> {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
             late: self.committed.late + sources.iter().map(|source| source.late).sum::<u64>(),
-            shape: pipeline.stream.as_ref().map(state::shape).unwrap_or_default(),
+            shape: pipeline.stream.as_ref().map(runi_model::ir::Stream::shape).unwrap_or_default(),
             closed: self.closed,
             sources: self.sources.iter().map(Source::state).collect(),
             // If a table changes before the batch reads it, the next batch quarantines its invalid rows.

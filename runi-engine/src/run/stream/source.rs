@@ -14,7 +14,7 @@ use crate::rows::Rows;
 use crate::run::RunOptions;
 use crate::source::{Decoded, InputFile, content};
 use runi_model::contract::OnFail;
-use runi_model::ir::{EventTime, NodeId, NodeKind, Pipeline, StreamSource, StreamWindow, WindowKind};
+use runi_model::ir::{EventTime, NodeId, Pipeline, StreamSource, StreamWindow, WindowKind};
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -64,10 +64,8 @@ impl Source {
         limits: Limits,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
-        let found = pipeline.nodes.iter().find(|node| node.name == source.name).and_then(|node| match &node.kind {
-            NodeKind::Source(source) => Some((node.id, source.location.clone(), source.contract.clone()?)),
-            NodeKind::Rows(_) | NodeKind::Query(_) => None,
-        });
+        let found = pipeline.sources().find(|(node, _)| node.name == source.name);
+        let found = found.and_then(|(node, source)| Some((node.id, source.location.clone(), source.contract.clone()?)));
         let (node, location, binding) =
             found.ok_or_else(|| EngineError::bug("cannot read a stream", "a source or its contract is missing"))?;
         let (key, root) = (options.connectors.key(&location)?, options.root.clone());

@@ -16,7 +16,7 @@ pub(crate) struct State {
     pub(crate) batches: u64,
     pub(super) read: u64,
     pub(super) late: u64,
-    /// See [`shape`].
+    /// See [`Stream::shape`].
     pub(super) shape: String,
     /// All windows that end at this time or before are final. In microseconds.
     pub(super) closed: Option<i64>,
@@ -94,15 +94,6 @@ impl Ranges {
     }
 }
 
-/// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
-pub(super) fn shape(stream: &Stream) -> String {
-    let times = stream.sources.iter().filter_map(|source| source.time.as_ref()).map(|time| (time.column.as_str(), time.from, time.to));
-    let mut times: Vec<_> = times.collect();
-    times.sort_unstable();
-    // Writing these values to memory cannot fail.
-    serde_json::to_string(&(stream.window.as_ref().map(|window| &window.kind), times)).unwrap_or_default()
-}
-
 /// For each source that a batch reads as a whole, a text that changes if other rows of it may be invalid. It is missing if this is unknown.
 pub(super) fn tables(pipeline: &Pipeline, connectors: &Connectors, root: &Path) -> BTreeMap<String, String> {
     let version = |node: &Node| {
@@ -127,7 +118,7 @@ impl State {
         accepts_gaps: bool,
     ) -> Result<(Self, bool), EngineError> {
         let mut why = None;
-        if is_later && self.shape != shape(stream) {
+        if is_later && self.shape != stream.shape() {
             why = Some("its window or the time of a join has changed".to_owned());
             (self.closed, self.provisional) = (None, None);
         }

@@ -7,7 +7,7 @@ use super::clock::micros;
 use super::gate::Cut;
 use super::replace::Replaced;
 use super::source::Source;
-use super::state::{State, shape};
+use super::state::State;
 use runi_model::ir::{Stream, WindowKind, WindowUpdates};
 use serde::{Deserialize, Serialize};
 
@@ -137,7 +137,8 @@ impl<'p> Updates<'p> {
             }
         }
         // The next attempt may find that a record is too late, and then lack a window that an earlier one has written.
-        for attempt in attempts.iter().filter(|attempt| attempt.shape == shape(stream)).filter_map(|attempt| attempt.provisional.as_ref()) {
+        for attempt in attempts.iter().filter(|attempt| attempt.shape == stream.shape()).filter_map(|attempt| attempt.provisional.as_ref())
+        {
             for windows in [&attempt.open, &attempt.written] {
                 state.open.add(windows);
                 state.stale.add(windows);

@@ -38,7 +38,7 @@ pub(super) struct Texts<'a> {
     pub(super) is_1904: bool,
 }
 
-/// Whether a text stands for an error of a cell. It is text, so that a replay also refuses it until somebody has mended it.
+/// Whether a text stands for an error of a cell. It is text, so that a replay also refuses it until somebody has corrected it.
 pub(in crate::source) fn is_error(text: &str) -> bool {
     let is_address = |address: &str| {
         let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());

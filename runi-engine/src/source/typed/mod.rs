@@ -16,10 +16,9 @@ pub(super) use parquet::open as open_parquet;
 
 use super::drift::{self, ColumnMatch, Drift};
 use super::shapes::file_cells;
-use super::{Decoded, InputFile, Piece, SourceSpec, contract_schema, even_batch_rows, path_columns};
+use super::{Decoded, InputFile, Piece, SourceSpec, content, contract_schema, even_batch_rows, path_columns};
 use crate::batches::{buffers, divide};
 use crate::connector::{self, DataFile};
-use crate::digest;
 use crate::error::EngineError;
 use crate::hive;
 use crate::rows::{Chunk, RawCell, RawRecords, Rows};
@@ -220,9 +219,7 @@ fn as_text(ty: &DataType) -> DataType {
 
 /// Describes a file for the run log. Reads the whole file again for its digest, because the readers of typed formats skip parts of it.
 fn input_file(file: &DataFile, records: u64) -> Result<InputFile, EngineError> {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file.open()?.reader()).map_err(EngineError::io("read", &*file.name))?;
-    Ok(InputFile { path: file.name.to_string(), bytes: file.bytes, digest: digest(hasher.finalize()), records })
+    Ok(InputFile { path: file.name.to_string(), bytes: file.bytes, digest: content(file)?, records })
 }
 
 /// Data that all pieces of a file share.

@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::ast::{
     Visitor,
 };
 use runi_model::sql::{SqlError, SqlErrorKind};
+use runi_model::text::quoted;
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
@@ -331,7 +332,7 @@ fn column_names(plan: &LogicalPlan) -> Vec<String> {
 /// Such as ``2 columns (`a`, `b`)``.
 fn count_columns(names: &[String]) -> String {
     let count = if names.len() == 1 { "1 column".to_owned() } else { format!("{} columns", names.len()) };
-    format!("{count} ({})", names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", "))
+    format!("{count} ({})", quoted(names.iter()))
 }
 
 /// The text of a number literal.

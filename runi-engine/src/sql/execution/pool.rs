@@ -6,10 +6,11 @@
 //! In a large query, the share of an operator can be smaller than one batch. So an operator that has no memory gets what it needs, if any is
 //! left.
 
+use crate::lock;
 use datafusion::common::{Result, resources_datafusion_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct RunPool {
@@ -31,10 +32,6 @@ impl RunPool {
     pub(crate) fn new(limit: usize) -> Self {
         Self { limit, state: Mutex::default() }
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Display for RunPool {
@@ -49,24 +46,24 @@ impl MemoryPool for RunPool {
     }
 
     fn register(&self, consumer: &MemoryConsumer) {
-        self.state().spilling += usize::from(consumer.can_spill());
+        lock(&self.state).spilling += usize::from(consumer.can_spill());
     }
 
     fn unregister(&self, consumer: &MemoryConsumer) {
-        self.state().spilling -= usize::from(consumer.can_spill());
+        lock(&self.state).spilling -= usize::from(consumer.can_spill());
     }
 
     fn grow(&self, _: &MemoryReservation, additional: usize) {
-        self.state().used += additional;
+        lock(&self.state).used += additional;
     }
 
     fn shrink(&self, _: &MemoryReservation, shrink: usize) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.used = state.used.saturating_sub(shrink);
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let mut left = self.limit.saturating_sub(state.used);
         if reservation.consumer().can_spill() && reservation.size() > 0 {
             let share = self.limit / 2 / state.spilling.max(1);
@@ -81,7 +78,7 @@ impl MemoryPool for RunPool {
     }
 
     fn reserved(&self) -> usize {
-        self.state().used
+        lock(&self.state).used
     }
 
     fn memory_limit(&self) -> MemoryLimit {

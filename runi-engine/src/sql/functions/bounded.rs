@@ -5,12 +5,13 @@
 //! like a failed cast. If only the values of a batch together exceed the limit, the run fails.
 
 use super::result_sizes::{Argument, Arguments, Measure, measure, total_size};
+use super::shared::{all_scalar, columnar, map_values, strict_field};
 use super::size_limits::SizeLimits;
-use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::array::{Array, AsArray};
 use arrow::compute::{cast, concat};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Int64Type, Schema};
 use arrow::record_batch::{RecordBatch, RecordBatchOptions};
-use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
+use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::{
     ColumnarValue, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
@@ -108,7 +109,7 @@ impl ScalarUDFImpl for Bounded {
             };
         }
         let arguments = Arguments::new(&args.args, limits)?;
-        let rows = if args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_))) { 1 } else { args.number_rows };
+        let rows = if all_scalar(&args) { 1 } else { args.number_rows };
         let mut total: u64 = 0;
         for row in 0..rows {
             let size = arguments.result_size(self.measure, row);
@@ -165,13 +166,9 @@ impl Bounded {
 /// Replaces negative widths by 0, which also gives an empty text. DataFusion reserves memory for the sum of the widths in a batch, and
 /// panics if it is negative.
 fn without_negative(widths: &ColumnarValue) -> Result<ColumnarValue> {
-    let positive = |widths: &ArrayRef| -> Result<ArrayRef> {
+    map_values(widths, |widths| {
         let widths = cast(widths, &ArrowType::Int64)?;
         Ok(Arc::new(widths.as_primitive::<Int64Type>().unary::<_, Int64Type>(|width| width.max(0))))
-    };
-    Ok(match widths {
-        ColumnarValue::Array(widths) => ColumnarValue::Array(positive(widths)?),
-        ColumnarValue::Scalar(width) => ColumnarValue::Scalar(ScalarValue::try_from_array(&positive(&width.to_array()?)?, 0)?),
     })
 }
 
@@ -200,13 +197,11 @@ impl ScalarUDFImpl for Concat {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        let types: Vec<ArrowType> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
-        let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(CONCAT, self.return_type(&types)?, nullable)))
+        strict_field(self, &args)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let scalar = all_scalar(&args);
         let rows = if scalar { 1 } else { args.number_rows };
         let columns = args.args.into_iter().map(|arg| arg.into_array(rows)).collect::<Result<Vec<_>>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows)).with_match_field_names(false);
@@ -217,9 +212,6 @@ impl ScalarUDFImpl for Concat {
         let joined = texts.reduce(|left, right| Arc::new(BinaryExpr::new(left, Operator::StringConcat, right)));
         let Some(joined) = joined else { return internal_err!("`||` needs arguments") };
         let values = joined.evaluate(&batch)?;
-        if !scalar {
-            return Ok(values);
-        }
-        Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&values.into_array(1)?, 0)?))
+        if scalar { columnar(values.into_array(1)?, true) } else { Ok(values) }
     }
 }

@@ -4,6 +4,7 @@
 //! compute the other years themselves.
 
 use super::local_time::{LocalTimeError, in_unit, offset_at, offsets_of, parse_zone, per_second, subtract};
+use super::shared::{all_scalar, columnar};
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type, IntervalDayTimeType, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
@@ -91,14 +92,14 @@ impl ScalarUDFImpl for AllYears {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
         let result = match self.kind {
             Kind::Truncate => self.truncate(&args, rows)?,
             Kind::Bin => self.bin(&args, rows)?,
             Kind::Parse => self.parse(&args, rows)?,
         };
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?) } else { ColumnarValue::Array(result) })
+        columnar(result, is_scalar)
     }
 }
 

@@ -7,10 +7,11 @@
 use super::bounded::concatenation;
 use super::decimal_texts::accept_exponents;
 use super::local_time::cast_to_local;
+use super::shared::strict_field;
 use crate::sql::planner::rewrite_expressions;
 use arrow::array::{ArrayRef, AsArray, Datum};
 use arrow::compute::kernels::numeric;
-use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Field, FieldRef, Float32Type, Float64Type};
+use arrow::datatypes::{DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -204,9 +205,7 @@ impl ScalarUDFImpl for CheckedChain {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        let types: Vec<ArrowType> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
-        let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(CHECKED, self.return_type(&types)?, nullable)))
+        strict_field(self, &args)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

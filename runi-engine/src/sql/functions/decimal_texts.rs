@@ -1,14 +1,13 @@
 //! `cast('1e2' as decimal(10, 2))`. DataFusion refuses the exponent, although it reads `1e2` from a file.
 
+use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, StringViewArray};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
+use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
-use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
-use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
-};
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr::{Cast, TryCast};
+use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF, lit};
 use std::sync::{Arc, LazyLock};
 
 pub(crate) const WITHOUT_EXPONENT: &str = "without_exponent";
@@ -18,13 +17,9 @@ const EXPONENT_MAX: i64 = 76;
 
 /// Lets a cast from text to a decimal accept an exponent. It runs after the other rules for types, because they do not know its function.
 pub(crate) fn accept_exponents(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    static FUNCTION: LazyLock<Arc<ScalarUDF>> =
-        LazyLock::new(|| Arc::new(ScalarUDF::new_from_impl(WithoutExponent { signature: Signature::any(1, Volatility::Immutable) })));
+    static FUNCTION: LazyLock<ScalarUDF> = LazyLock::new(|| conversion(WITHOUT_EXPONENT, ArrowType::Utf8View, convert));
     match decimal_source(&expr) {
-        Some(text) if text.get_type(schema)?.is_string() => {
-            let call = |text| Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&FUNCTION), vec![text]));
-            expr.map_children(|text| Ok(Transformed::yes(call(text))))
-        }
+        Some(text) if text.get_type(schema)?.is_string() => expr.map_children(|text| Ok(Transformed::yes(FUNCTION.call(vec![text])))),
         _ => Ok(Transformed::no(expr)),
     }
 }
@@ -67,42 +62,6 @@ fn without_exponent(text: &str) -> Option<String> {
     let digits = format!("{}{digits}{}", zeros(1 - point), zeros(point - i64::try_from(digits.len()).ok()?));
     let (whole, fraction) = digits.split_at_checked(usize::try_from(point.max(1)).ok()?)?;
     Some(format!("{sign}{whole}.{fraction}"))
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct WithoutExponent {
-    signature: Signature,
-}
-
-impl ScalarUDFImpl for WithoutExponent {
-    fn name(&self) -> &str {
-        WITHOUT_EXPONENT
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn is_strict(&self) -> bool {
-        true
-    }
-
-    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(ArrowType::Utf8View)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(WITHOUT_EXPONENT, ArrowType::Utf8View, nullable)))
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        match args.args.as_slice() {
-            [ColumnarValue::Array(texts)] => Ok(ColumnarValue::Array(convert(texts)?)),
-            [ColumnarValue::Scalar(text)] => Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&convert(&text.to_array()?)?, 0)?)),
-            _ => internal_err!("`{WITHOUT_EXPONENT}` takes one argument"),
-        }
-    }
 }
 
 fn convert(texts: &ArrayRef) -> Result<ArrayRef> {

@@ -3,14 +3,12 @@
 //! DataFusion returns a number of microseconds. Its conversion to an interval has no days, and the parts of the number are totals: the minutes
 //! of three hours would be 180.
 
+use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
-use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, internal_err};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
-};
+use arrow::datatypes::{DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
+use datafusion::common::{DFSchema, DataFusionError, Result, internal_err};
+use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF};
 use std::sync::{Arc, LazyLock};
 
 pub(crate) const TO_INTERVAL: &str = "to_interval";
@@ -24,47 +22,8 @@ pub(crate) fn cast_to(expr: Expr, ty: &ArrowType, schema: &DFSchema) -> Result<E
 }
 
 pub(crate) fn to_interval(difference: Expr) -> Expr {
-    static FUNCTION: LazyLock<Arc<ScalarUDF>> =
-        LazyLock::new(|| Arc::new(ScalarUDF::new_from_impl(ToInterval { signature: Signature::any(1, Volatility::Immutable) })));
-    Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&FUNCTION), vec![difference]))
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct ToInterval {
-    signature: Signature,
-}
-
-impl ScalarUDFImpl for ToInterval {
-    fn name(&self) -> &str {
-        TO_INTERVAL
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn is_strict(&self) -> bool {
-        true
-    }
-
-    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(INTERVAL)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(TO_INTERVAL, INTERVAL, nullable)))
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        match args.args.as_slice() {
-            [ColumnarValue::Array(differences)] => Ok(ColumnarValue::Array(intervals(differences)?)),
-            [ColumnarValue::Scalar(difference)] => {
-                Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&intervals(&difference.to_array()?)?, 0)?))
-            }
-            _ => internal_err!("`{TO_INTERVAL}` takes one argument"),
-        }
-    }
+    static FUNCTION: LazyLock<ScalarUDF> = LazyLock::new(|| conversion(TO_INTERVAL, INTERVAL, intervals));
+    FUNCTION.call(vec![difference])
 }
 
 fn intervals(differences: &ArrayRef) -> Result<ArrayRef> {

@@ -4,12 +4,12 @@
 //! difference of two timestamps to nanoseconds, which end after 292 years. Here, intervals are compared by their length. As in PostgreSQL, a
 //! month has 30 days, and a day has 24 hours.
 
-use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array};
+use super::shared::conversion;
+use arrow::array::{ArrayRef, AsArray, Decimal128Array};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
-use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use arrow::datatypes::{DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
+use datafusion::common::Result;
+use datafusion::logical_expr::{Expr, ScalarUDF};
 use std::sync::{Arc, LazyLock};
 
 pub(crate) const INTERVAL_LENGTH: &str = "interval_length";
@@ -18,45 +18,12 @@ const DAY: i128 = 86_400_000_000_000;
 
 /// The length of an interval or of a difference of timestamps.
 pub(crate) fn length(interval: Expr) -> Expr {
-    static FUNCTION: LazyLock<Arc<ScalarUDF>> =
-        LazyLock::new(|| Arc::new(ScalarUDF::new_from_impl(IntervalLength { signature: Signature::any(1, Volatility::Immutable) })));
-    Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&FUNCTION), vec![interval]))
+    static FUNCTION: LazyLock<ScalarUDF> = LazyLock::new(|| conversion(INTERVAL_LENGTH, ArrowType::Decimal128(38, 0), lengths));
+    FUNCTION.call(vec![interval])
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct IntervalLength {
-    signature: Signature,
-}
-
-impl ScalarUDFImpl for IntervalLength {
-    fn name(&self) -> &str {
-        INTERVAL_LENGTH
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn is_strict(&self) -> bool {
-        true
-    }
-
-    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(ArrowType::Decimal128(38, 0))
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(INTERVAL_LENGTH, ArrowType::Decimal128(38, 0), nullable)))
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let columns = ColumnarValue::values_to_arrays(&args.args)?;
-        let lengths = columns.first().map(nanoseconds).transpose()?.unwrap_or_else(|| Decimal128Array::new_null(0));
-        let lengths: ArrayRef = Arc::new(lengths.with_precision_and_scale(38, 0)?);
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&lengths, 0)?) } else { ColumnarValue::Array(lengths) })
-    }
+fn lengths(values: &ArrayRef) -> Result<ArrayRef> {
+    Ok(Arc::new(nanoseconds(values)?.with_precision_and_scale(38, 0)?))
 }
 
 fn nanoseconds(values: &ArrayRef) -> Result<Decimal128Array> {

@@ -2,13 +2,14 @@
 //!
 //! DataFusion's functions with these names only change the first item, and return null for the list if they look for a null.
 
+use super::shared::{all_scalar, columnar};
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, UInt64Array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::kernels::cmp::not_distinct;
 use arrow::compute::kernels::zip::zip;
 use arrow::compute::{cast, filter, not, take};
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
-use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl ScalarUDFImpl for AllItems {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
         let arrays = args.args.iter().map(|arg| arg.to_array(rows)).collect::<Result<Vec<_>>>()?;
         let lists = arrays.first().and_then(|lists| lists.as_list_opt::<i32>());
@@ -79,7 +80,7 @@ impl ScalarUDFImpl for AllItems {
             _ => return internal_err!("`{}` has a wrong number of arguments", self.name),
         };
         let changed: ArrayRef = Arc::new(ListArray::try_new(Arc::clone(field), offsets, items, lists.nulls().cloned())?);
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&changed, 0)?) } else { ColumnarValue::Array(changed) })
+        columnar(changed, is_scalar)
     }
 }
 

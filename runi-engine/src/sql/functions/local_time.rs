@@ -5,6 +5,7 @@
 //! When clocks are put back, some local times occur twice. [`at_time_zone`] returns an error for them, unless the call says which one it
 //! means.
 
+use super::shared::columnar;
 use crate::sql::errors::refused;
 use arrow::array::timezone::Tz;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
@@ -179,7 +180,7 @@ impl ScalarUDFImpl for AtTimeZone {
             // An instant stays the same. Text may have its own offset.
             _ => arrow::compute::cast_with_options(&times, result, &arrow::compute::CastOptions { safe: false, ..Default::default() })?,
         };
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&times, 0)?) } else { ColumnarValue::Array(times) })
+        columnar(times, is_scalar)
     }
 }
 

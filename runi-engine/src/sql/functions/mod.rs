@@ -12,4 +12,5 @@ pub(super) mod local_time;
 pub(super) mod patterns;
 pub(super) mod registry;
 pub(super) mod result_sizes;
+mod shared;
 pub(super) mod size_limits;

@@ -3,11 +3,12 @@
 //! - DataFusion passes the replacement to a library for which `$usd` is the name of a group, and `\10` the tenth one.
 //! - It leaves out the groups without a match, so that `regexp_match(…)[3]` is another group than the third.
 
+use super::shared::{all_scalar, columnar, map_values};
 use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewArray, StringViewBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use arrow::error::ArrowError;
-use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
+use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
 use regex::Regex;
 use rustc_hash::FxHashMap;
@@ -67,23 +68,19 @@ impl ScalarUDFImpl for Pattern {
         if args.return_field.data_type().is_null() {
             return self.inner.inner().invoke_with_args(args);
         }
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
         let texts = args.args.iter().map(|arg| Ok(cast(&arg.to_array(rows)?, &ArrowType::Utf8View)?)).collect::<Result<Vec<_>>>()?;
         let groups = cast(&groups(&texts)?, args.return_field.data_type())?;
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&groups, 0)?) } else { ColumnarValue::Array(groups) })
+        columnar(groups, is_scalar)
     }
 }
 
 fn map_texts(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<ColumnarValue> {
-    let convert_all = |texts: &ArrayRef| -> Result<ArrayRef> {
+    map_values(texts, |texts| {
         let views = cast(texts, &ArrowType::Utf8View)?;
         let converted: StringViewArray = views.as_string_view().iter().map(|text| text.map(&convert)).collect();
         Ok(cast(&converted, texts.data_type())?)
-    };
-    Ok(match texts {
-        ColumnarValue::Array(texts) => ColumnarValue::Array(convert_all(texts)?),
-        ColumnarValue::Scalar(text) => ColumnarValue::Scalar(ScalarValue::try_from_array(&convert_all(&text.to_array()?)?, 0)?),
     })
 }
 

@@ -178,7 +178,7 @@ impl Connector for WithoutLog {
 fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
     let fixture = workspace();
     let log = fixture.root().join(".runi/runs/log.jsonl");
-    let mend = || {
+    let correct = || {
         std::fs::remove_dir(&log).unwrap();
         std::fs::rename(log.with_extension("aside"), &log).unwrap();
     };
@@ -192,11 +192,11 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
     let published = outputs(&fixture);
     assert_eq!(published, ("id\n3\n".to_owned(), vec![3], vec![1, 2, 3]));
     // The next run wants to add the record of the first one, and the log breaks again.
-    mend();
+    correct();
     let error = run(&fixture.pipelines()[0], &options).error.unwrap();
     assert_eq!(error.code(), "E0817");
     assert!(error.to_string().starts_with("the outputs of an earlier run are published"), "{error}");
-    mend();
+    correct();
     assert!(fixture.outcome(1).error.is_none());
     assert_eq!(outputs(&fixture), published);
     let records = RunLog::at(fixture.root()).records().unwrap();

@@ -109,10 +109,7 @@ impl<'f> SchemaReader<'_, 'f> {
 
     fn count(&mut self, merged: &mut MergedSchema<'f>, key: &str, path: &str) -> Option<u64> {
         let at = merged.read_first(key)?;
-        let count = match &at.node.kind {
-            NodeKind::Number(text) => text.strip_suffix(".0").unwrap_or(text).parse().ok(),
-            _ => None,
-        };
+        let count = at.node.count();
         if count.is_none() {
             self.reader.wrong_type(&join(path, key), at.node, "a non-negative integer");
         }

@@ -2,6 +2,7 @@
 
 use crate::document::{DocumentReader, Node, Object};
 use crate::text;
+use runi_model::text::quoted;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a property or an item. An unknown type becomes `string`, which is reported as a loss.
@@ -185,7 +186,7 @@ fn part_losses(reader: &mut DocumentReader, property: &mut Object<'_>) {
     dropped.retain(|key| !OF_TYPES.contains(key));
     dropped.extend(property.unread().into_iter().map(|(key, _)| key));
     if !dropped.is_empty() {
-        let list = dropped.iter().map(|key| format!("`{key}`")).collect::<Vec<_>>().join(", ");
+        let list = quoted(dropped.iter());
         reader.add_loss(&property.at, property.node, format!("nested fields keep only their name and type; dropped: {list}"));
     }
 }

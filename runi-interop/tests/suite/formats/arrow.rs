@@ -1,6 +1,7 @@
 //! Arrow and Parquet schemas, and Markdown pages.
 
-use crate::formats::support::{any_contract, contracts, differences, one, shown, write};
+use crate::contracts;
+use crate::formats::support::{any_contract, differences, one, shown, write};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::ipc::reader::FileReader;

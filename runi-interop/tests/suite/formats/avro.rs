@@ -1,6 +1,7 @@
 //! Avro; `apache-avro` checks the exported schemas.
 
-use crate::formats::support::{any_contract, assert_losses, contracts, differences, engine, one, read, shown, text, write};
+use crate::contracts;
+use crate::formats::support::{any_contract, assert_losses, differences, engine, one, read, shown, text, write};
 use apache_avro::Schema;
 use proptest::prelude::*;
 use runi_interop::export;

@@ -1,6 +1,7 @@
 //! Protobuf; `protox` checks the exported files.
 
-use crate::formats::support::{any_contract, assert_losses, contracts, engine, one, read, read_with, shown, text, write};
+use crate::contracts;
+use crate::formats::support::{any_contract, assert_losses, engine, one, read, read_with, shown, text, write};
 use proptest::prelude::*;
 use runi_interop::export;
 use runi_interop::import::{self, Format, Input, Options};

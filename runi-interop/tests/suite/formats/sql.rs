@@ -1,6 +1,7 @@
 //! SQL: exported tables are valid in their dialect, and are imported again.
 
-use crate::formats::support::{any_contract, assert_losses, contracts, one, read, read_with, shown, text};
+use crate::contracts;
+use crate::formats::support::{any_contract, assert_losses, one, read, read_with, shown, text};
 use proptest::prelude::*;
 use runi_interop::export::{self, Exported};
 use runi_interop::import::{Format, Options};

@@ -5,8 +5,6 @@ use runi_interop::Loss;
 use runi_interop::export::{self, Exported};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
-use runi_lang::lower;
-use runi_lang::syntax::{FileKind, parse};
 use runi_model::contract::{
     Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Field, FieldRules, History, Key, Mask, OnFail, Owner,
     Reference, Renamed, Rule, Sensitivity, ValueRange,
@@ -16,13 +14,6 @@ use serde_json::Value;
 
 pub(crate) fn engine() -> std::sync::Arc<dyn runi_model::sql::SqlEngine> {
     runi_engine::sql::DataFusionEngine::shared().clone()
-}
-
-/// Parses contracts.
-pub(crate) fn contracts(text: &str) -> Vec<Contract> {
-    let (file, problems) = lower::contracts("test.contract", &parse(text, FileKind::Contract));
-    assert!(problems.is_empty(), "{problems:?}");
-    file.contracts
 }
 
 /// The text of a contract file.

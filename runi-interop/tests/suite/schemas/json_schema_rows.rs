@@ -1,6 +1,7 @@
 //! The engine and a validator of JSON Schema accept the same rows.
 
-use crate::schemas::support::{contracts, engine, export};
+use crate::contracts;
+use crate::schemas::support::{engine, export};
 use runi_engine::run::{RunOptions, run};
 use runi_interop::export::Format;
 use runi_lang::workspace::Workspace;

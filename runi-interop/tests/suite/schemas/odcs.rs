@@ -1,6 +1,7 @@
 //! Contracts from and to the Open Data Contract Standard, whose schema checks exported documents.
 
-use crate::schemas::support::{assert_no_other_snapshots, contract, contracts, export, import, import_unchecked, losses, problems, read};
+use crate::contracts;
+use crate::schemas::support::{assert_no_other_snapshots, contract, export, import, import_unchecked, losses, problems, read};
 use proptest::prelude::*;
 use runi_interop::export::Format as To;
 use runi_interop::import::Format as From;

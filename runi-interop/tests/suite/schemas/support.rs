@@ -5,7 +5,7 @@ use runi_engine::sql::DataFusionEngine;
 use runi_interop::export::{self, Exported};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
-use runi_lang::syntax::{FileKind, parse, write};
+use runi_lang::syntax::write;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{
     Accept, Classification, Compatibility, CompatibilityMode, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness, History,
@@ -317,11 +317,4 @@ pub(crate) fn check(contracts: &[Contract]) -> Vec<String> {
     let report = workspace.check(engine).unwrap();
     let errors = report.diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     errors.map(|diagnostic| format!("{} {}: {}", diagnostic.code, diagnostic.place.path, diagnostic.message)).collect()
-}
-
-/// Parses contracts.
-pub(crate) fn contracts(text: &str) -> Vec<Contract> {
-    let (file, problems) = runi_lang::lower::contracts("a.contract", &parse(text, FileKind::Contract));
-    assert!(problems.is_empty(), "{problems:?}");
-    file.contracts
 }

@@ -13,6 +13,7 @@ use runi_model::diagnostics::workspace as problems;
 use runi_model::diagnostics::{all, find};
 use runi_model::ir::{is_bucket, scheme};
 use runi_model::name::slug;
+use runi_model::text::quoted;
 use std::collections::BTreeMap;
 use toml::de::{DeTable, DeValue};
 
@@ -317,10 +318,6 @@ pub(crate) fn read_inference(reader: &mut Reader<'_>, root: &DeTable<'_>) -> boo
         reader.wrong(&inference, "inference", "`\"warn\"` or `\"deny\"`");
     }
     inference.get_ref() == "deny"
-}
-
-fn quoted(names: &[&str]) -> String {
-    names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Finds columns that a condition encloses between two limits, such as `a >= b and a <= b`. They are about equal.
 
 use super::column::Scopes;
+use super::operators::without_wrappers;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{ExprSchema, ScalarValue};
@@ -62,7 +63,7 @@ fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
 fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limit<'e>> {
     let mut added = Vec::new();
     // `a - b < 1` is the same limit as `a < b + 1`.
-    let of_difference = |side: &'e Expr, other: &'e Expr| match without_casts(side) {
+    let of_difference = |side: &'e Expr, other: &'e Expr| match without_wrappers(side) {
         Expr::BinaryExpr(BinaryExpr { op: Operator::Minus, left, right }) if !other.any_column_refs() => {
             Some((left.as_ref(), right.as_ref(), other))
         }
@@ -90,7 +91,7 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
 /// The column in `column + 1` and in `lower(column)`. `added` gets what changes it.
 fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr {
     use Operator::{Minus, Plus, StringConcat};
-    match without_casts(expr) {
+    match without_wrappers(expr) {
         Expr::BinaryExpr(BinaryExpr { op: Plus | Minus | StringConcat, left, right }) if !right.any_column_refs() => {
             added.push(right);
             without_constants(left, added)
@@ -116,7 +117,7 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
 
 /// The difference of two dates is a number of days.
 fn offset(constant: &Expr, is_date: bool) -> Offset {
-    let Expr::Literal(value, _) = without_casts(constant) else { return Offset::Near };
+    let Expr::Literal(value, _) = without_wrappers(constant) else { return Offset::Near };
     let (months, days, rest) = match value {
         ScalarValue::IntervalYearMonth(Some(months)) => (*months, 0, 0),
         ScalarValue::IntervalMonthDayNano(Some(length)) => (length.months, i64::from(length.days), length.nanoseconds),
@@ -130,13 +131,5 @@ fn offset(constant: &Expr, is_date: bool) -> Offset {
         (0, 0, 0) => Offset::Nothing,
         (0, days, _) if days.saturating_abs() < MONTH => Offset::Near,
         _ => Offset::Far,
-    }
-}
-
-fn without_casts(expr: &Expr) -> &Expr {
-    match expr {
-        Expr::Cast(cast) => without_casts(&cast.expr),
-        Expr::Alias(alias) => without_casts(&alias.expr),
-        other => other,
     }
 }

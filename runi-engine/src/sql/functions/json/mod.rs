@@ -5,6 +5,7 @@ mod path;
 
 pub(crate) use operators::{JsonOperators, refuse_unnest, replace_cast};
 
+use super::shared::{all_scalar, columnar};
 use crate::json::{self, is_json};
 use crate::source::JsonText;
 use crate::sql::errors::refused;
@@ -13,7 +14,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
-use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err, plan_err};
+use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, DocSection, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
@@ -275,10 +276,10 @@ impl ScalarUDFImpl for JsonFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let is_scalar = all_scalar(&args);
         let columns = ColumnarValue::values_to_arrays(&args.args)?;
         let Some(values) = columns.first() else { return internal_err!("`{}` has no argument", self.name()) };
         let result = self.function.evaluate(values, columns.get(1))?;
-        Ok(if is_scalar { ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?) } else { ColumnarValue::Array(result) })
+        columnar(result, is_scalar)
     }
 }

@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Runs benchmarks, and writes what they print to `benches/results`: `benches/all.sh [NAME...]`. Without names, it runs all, which takes an hour.
+# Nothing else should run on the machine. It needs PostgreSQL, etcd, bubblewrap and `rustup target add wasm32-unknown-unknown`.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+release="${RUNI_RELEASE:-${CARGO_TARGET_DIR:-target}/release}"
+[ -n "${RUNI_RELEASE:-}" ] || cargo build --release --locked --workspace --bin runi --bench load --bench history
+source .ci/common
+runi="$(realpath "$release/runi")"
+python_with benches bytewax==0.21.1 confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1
+PATH="$venv/bin:$PATH"
+
+# The newest program of a benchmark in Rust.
+built() {
+  find "$release/deps" -name "$1-*" -executable -exec ls -t {} + | head -1
+}
+
+measure() {
+  case "$1" in
+    run)
+      python benches/generate.py --out "$scratch/work" > /dev/null
+      python benches/run.py --runi "$runi" --work "$scratch/work" --json benches/results/run.json
+      ;;
+    postgres)
+      start_postgres
+      python benches/postgres.py --runi "$runi" --url "$url?sslmode=disable" --work "$scratch/work"
+      ;;
+    merge) python benches/merge.py --runi "$runi" --work "$scratch/work" --rounds 5 ;;
+    daily) python benches/daily.py --runi "$runi" --work "$scratch/work" --days 500 ;;
+    streams) python benches/streams.py --runi "$runi" --work "$scratch/work" --seconds 40 ;;
+    nexmark) python benches/nexmark.py --runi "$runi" --work "$scratch/work" ;;
+    cluster) python benches/cluster.py --runi "$runi" --work "$scratch/work" --load "$(built load)" --rounds 3 --seconds 3 ;;
+    dashboard) python benches/dashboard.py --runi "$runi" --history "$(built history)" ;;
+    diff) python benches/diff.py --runi "$runi" --work "$scratch/work" --out benches/results/diff.json ;;
+    telemetry) python benches/telemetry.py --runi "$runi" --rounds 21 ;;
+    synth) python benches/synth.py "$runi" ;;
+    repl) python benches/repl.py "$runi" -C fixtures/flights ;;
+    plugins) python benches/plugins.py "$runi" ;;
+    *) python "benches/$1.py" --runi "$runi" ;;
+  esac
+}
+
+[ $# -gt 0 ] || set -- program run postgres merge daily streams nexmark artifacts cluster telemetry mutants synth watch repl lsp plugins dashboard diff
+for name in "$@"; do
+  echo "== $name"
+  measure "$name" > >(tee "benches/results/$name.txt")
+  rm -rf "$scratch/work"
+done
