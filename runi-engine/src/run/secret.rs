@@ -182,3 +182,15 @@ fn generated(reference: &str, root: &Path, fail: &dyn Fn(String) -> EngineError)
         Err(error) => Err(EngineError::io("write", &path)(error.error)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(unix)]
+    fn a_file_without_an_end_is_not_a_secret() {
+        let error = read_secret("secret://a/b", Some(&SecretOrigin::File("/dev/zero".into())), Path::new("/")).err().unwrap();
+        assert!(error.to_string().contains("larger than 1 MiB"), "{error}");
+    }
+}

@@ -19,8 +19,8 @@ fn a_webhook_gets_counts_and_no_values() {
     let address = format!("http://{}/hook?token=hidden", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || {
         let mut bodies = Vec::new();
-        // There is one alert for `quality` and one for `invalid`.
-        for _ in 0..2 {
+        // There is one alert for `quality` and one for `invalid`. The first one is sent again after its failure.
+        for status in ["503 Busy", "200 OK", "200 OK"] {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = Vec::new();
             let mut buffer = [0; 4096];
@@ -38,19 +38,20 @@ fn a_webhook_gets_counts_and_no_values() {
                     break;
                 }
             }
-            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
+            write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
         }
         bodies
     });
     let record = fixture(&address).outcome(1).record;
+    assert!(record.alerts.iter().all(|alert| alert.error.is_none() && !alert.target.contains("hidden")), "{:?}", record.alerts);
     let bodies = server.join().unwrap();
+    assert_eq!(bodies[0], bodies[1]);
     let said = bodies.join("\n");
     assert!(
         said.contains("\"on\":\"quality\"") && said.contains("\"on\":\"invalid\"") && said.contains("2 rows were quarantined"),
         "{said}"
     );
     assert!(!said.contains("example.com") && !said.contains("secret.person"), "{said}");
-    assert!(record.alerts.iter().all(|alert| alert.error.is_none() && !alert.target.contains("hidden")), "{:?}", record.alerts);
 }
 
 #[test]
