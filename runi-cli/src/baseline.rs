@@ -5,17 +5,17 @@ use crate::error::CommandError;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_sbom::{Artifact, Reference, Trust, Which, verify};
 
-/// The artifact `since`. Without a version, it is the newest one before `artifact`, and `None` if there is none.
-pub(crate) fn open(since: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Option<Artifact>, CommandError> {
+/// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if there is none.
+pub(crate) fn open(against: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Option<Artifact>, CommandError> {
     let own = artifact.parsed_version();
-    let which = match &since.which {
-        Which::Newest => match since.place.versions()?.into_iter().filter(|known| Some(*known) < own).max() {
+    let which = match &against.which {
+        Which::Newest => match against.place.versions()?.into_iter().filter(|known| Some(*known) < own).max() {
             Some(earlier) => Which::Version(earlier.to_string()),
             None => return Ok(None),
         },
         named => named.clone(),
     };
-    let reference = Reference { place: since.place.clone(), which };
+    let reference = Reference { place: against.place.clone(), which };
     let before = Artifact::open(&reference)?;
     // Nobody can put other bytes behind a digest, so whoever names one needs no signature.
     if !matches!(reference.which, Which::Digest(_)) {
@@ -25,20 +25,20 @@ pub(crate) fn open(since: &Reference, artifact: &Artifact, trust: &Trust) -> Res
             let message = format!("the earlier version `{reference}` is not verified: {}", check.detail);
             return Err(CommandError::problems(message)
                 .hint(format!("if its key has ended, sign it again: `runi sign {reference}`"))
-                .hint(format!("if you know that it is yours, name its digest: `--since {}@{}`", since.place, before.digest()))
-                .hint("if it is not yours, name your last version with `--since`, and find out who can write to the registry")
+                .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.place, before.digest()))
+                .hint("if it is not yours, name your last version with `--against`, and find out who can write to the registry")
                 .explained(NOT_VERIFIED.id));
         }
     }
     if before.name() != artifact.name() || before.parsed_version().is_none_or(|version| Some(version) >= own) {
         return Err(CommandError::usage(format!("{} is not an earlier version of {}", name(&before), name(artifact)))
-            .hint("give `--since` a lower version of the same workspace"));
+            .hint("give `--against` a lower version of the same workspace"));
     }
     Ok(Some(before))
 }
 
-/// As [`open`], for the value of `--since`, which must exist.
-pub(crate) fn named(since: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Artifact, CommandError> {
-    open(since, artifact, trust)?
-        .ok_or_else(|| CommandError::usage(format!("`{since}` has no earlier version")).hint("leave out `--since` for the first version"))
+/// As [`open`], for the value of `--against`, which must exist.
+pub(crate) fn named(against: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Artifact, CommandError> {
+    open(against, artifact, trust)?
+        .ok_or_else(|| CommandError::usage(format!("`{against}` has no earlier version")).hint("leave out `--against` for the first version"))
 }

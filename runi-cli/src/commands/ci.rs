@@ -131,8 +131,11 @@ fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, she
     tests.iter().filter(|test| !test.is_ok()).for_each(|test| shell.print(&test.to_text()));
     if let Some(diff) = diff {
         // The check has printed the errors.
-        let errors = diff.errors.iter().filter(|error| !report.diagnostics.contains(error)).cloned().collect();
-        shell.print(&diff_to_text(&Diff { errors, ..diff.clone() }, shell.colors_stdout(), false));
+        let mut diff = diff.clone();
+        for problems in [&mut diff.errors, &mut diff.problems] {
+            problems.retain(|problem| !report.diagnostics.iter().any(|known| known.code == problem.code && known.place == problem.place));
+        }
+        shell.print(&diff_to_text(&diff, shell.colors_stdout(), false));
     }
 }
 

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export corrected.jsonl && runi replay clean-orders --from corrected.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
+    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export edit.jsonl && runi replay clean-orders --from edit.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
 )]
 pub(crate) struct ReplayArgs {
     /// Scenario whose quarantine has the records

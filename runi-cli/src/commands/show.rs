@@ -5,7 +5,7 @@ use crate::cli::Global;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::intervals::{IntervalArgs, without_interval};
-use crate::render::text::data_table;
+use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
@@ -114,7 +114,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let cells: Vec<Vec<String>> = rows.rows.iter().map(|row| row.iter().map(text).collect()).collect();
     shell.print(&data_table(&header, &is_number, &cells));
     if Some(rows.rows.len()) == limit {
-        shell.note(&format!("only {} rows are shown; `--limit` shows more", args.limit));
+        shell.note(&format!("the output ends after {}; `--limit` shows more", plural(cells.len() as u64, "row")));
     }
     Ok(Exit::Ok)
 }

@@ -20,7 +20,7 @@ use runi_test::report::TestResult;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi keys generate` creates a key. In CI, the variable RUNI_SIGNING_KEY can contain one.\n\nExamples:\n  runi sign\n  runi sign --key release\n  runi sign registry/orders:1.0.0\n  runi sign --since registry/orders:1.0.0"
+    after_help = "`runi keys generate` creates a key. In CI, the variable RUNI_SIGNING_KEY can contain one.\n\nExamples:\n  runi sign\n  runi sign --key release\n  runi sign registry/orders:1.0.0\n  runi sign --against registry/orders:1.0.0"
 )]
 pub(crate) struct SignArgs {
     /// Artifact to sign, such as a published one (default: that of the workspace, built if anything has changed)

@@ -220,7 +220,7 @@ fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str;
             format!("{} of `{path}` to the types of `{}`, in {files}{size}", quoted_list(&change.widened), contract.name)
         }
         Task::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
-        Task::Restore(version) => format!("version {version} of `{path}` in place of version {}: {files} out, {added} in", change.version),
+        Task::Restore(version) => format!("version {version} of `{path}` in place of version {}, which removes {files} and brings back {added}", change.version),
     };
     (words, text)
 }

@@ -35,7 +35,7 @@ fn changes_need_an_earlier_version_and_any_denial_wins() {
     let space = workspace(&user);
     bump(&space, "1.0.0", "2.0.0");
     user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["sign", "--since", ".runi/artifact:2.0.0"]).exits(2).stderr_has(&["is not an earlier version"]);
+    user.runi(&space, &["sign", "--against", ".runi/artifact:2.0.0"]).exits(2).stderr_has(&["is not an earlier version"]);
 
     let artifact = Artifact::open(&Reference::newest(space.path(".runi/artifact"))).unwrap();
     let mut policy = "[policy]\nrequire = [\"changes\"]\n".to_owned();
@@ -88,11 +88,11 @@ fn an_unsigned_earlier_version_does_not_decide_the_next_one() {
     bump(&space, "1.0.0", "1.0.1");
     plant(&user, &space, &registry);
     bump(&space, "1.0.1", "1.0.2");
-    user.runi(&space, &["sign", "--since", &place]).exits(1).stderr_has(&["E1103", "1.0.1` is not verified"]);
+    user.runi(&space, &["sign", "--against", &place]).exits(1).stderr_has(&["E1103", "1.0.1` is not verified"]);
     user.runi(&space, &["sign"]).exits(0);
     let publish = |more: &[&str]| user.runi(&space, &[&["publish", "--to", text(registry.root())], more].concat());
     publish(&[]).exits(1).stderr_has(&["E1103", "1.0.1` is not verified: nobody has signed it"]);
-    publish(&["--since", &format!("{place}:1.0.0")]).exits(1).stderr_has(&["E1106", "2.0.0"]);
+    publish(&["--against", &format!("{place}:1.0.0")]).exits(1).stderr_has(&["E1106", "2.0.0"]);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn an_earlier_version_whose_key_has_ended_can_be_named_or_signed_again() {
     let publish = |more: &[&str]| user.runi(&space, &[&["publish", "--to", text(registry.root())], more].concat());
     let place = format!("{}/orders", text(registry.root()));
     publish(&[]).exits(1).stderr_has(&["expired", &digest]);
-    publish(&["--dry-run", "--since", &format!("{place}@{digest}")]).exits(0);
+    publish(&["--dry-run", "--against", &format!("{place}@{digest}")]).exits(0);
     user.runi(&space, &["sign", &format!("{place}:1.0.0")]).exits(0);
     publish(&[]).exits(0);
 }
@@ -246,6 +246,6 @@ fn a_comparison_with_an_older_version_does_not_hide_a_denied_change() {
     std::fs::remove_file(space.path("contracts/more.contract")).unwrap();
     space.write("Runi.toml", space.text("Runi.toml") + "\n[policy]\nrequire = [\"changes\"]\n");
     bump(&space, "1.1.0", "2.0.0");
-    user.runi(&space, &["sign", "--since", &format!("{}/orders:1.0.0", text(registry.root()))]).exits(0);
+    user.runi(&space, &["sign", "--against", &format!("{}/orders:1.0.0", text(registry.root()))]).exits(0);
     publish().exits(1).stderr_has(&["a change since 1.1.0 is denied"]);
 }

@@ -321,8 +321,8 @@ fn a_published_version_never_changes() {
     let policy = "\n[policy]\nrequire = [\"changes\"]\n";
     space.write("policy.toml", space.text("Runi.toml") + policy);
     let verify = || user.runi(&space, &["verify", &artifact, "--policy", "policy.toml"]);
-    verify().exits(1).stdout_has(&["runi sign --since"]);
-    user.runi(&space, &["sign", &artifact, "--since", &artifact]).exits(0);
+    verify().exits(1).stdout_has(&["runi sign --against"]);
+    user.runi(&space, &["sign", &artifact, "--against", &artifact]).exits(0);
     verify().exits(1).stdout_has(&["a change since 1.0.0 is denied"]);
 
     // Somebody hides the newest version.
@@ -348,7 +348,7 @@ fn a_replaced_key_stays_valid_for_some_time() {
     let user = User::new();
     let (space, registry) = published(&user);
     let artifact = format!("{}/orders", text(registry.root()));
-    user.runi(&space, &["keys", "rotate", "release"]).exits(0).stderr_has(&["Replaced"]);
+    user.runi(&space, &["keys", "rotate", "release"]).exits(0).stderr_has(&["Rotated"]);
     let listed = user.runi(&space, &["keys", "list"]).exits(0).stdout;
     assert_eq!(listed.lines().count(), 3, "{listed}");
     user.runi(&space, &["verify", &artifact]).exits(0).stdout_has(&["by `release-until-"]);

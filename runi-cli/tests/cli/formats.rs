@@ -164,7 +164,7 @@ fn runs_are_listed_newest_first_and_a_changed_log_is_detected() {
     assert_eq!(listed.lines().count(), 4);
     assert!(listed.lines().nth(1).unwrap().starts_with(&all[0]));
 
-    space.runi(&["runs", "--verify"]).exits(0).stderr_has(&["the hash chain of the log is intact"]);
+    space.runi(&["runs", "--verify"]).exits(0).stderr_has(&["Verified the hash chain of the log"]);
     let log = space.text(".runi/runs/log.jsonl");
     space.write(".runi/runs/log.jsonl", log.replacen("\"quarantined\":1", "\"quarantined\":0", 1));
     space.runi(&["runs", "--verify"]).exits(3).stdout_has(&["log.jsonl:1: was changed after it was written"]);

@@ -209,7 +209,7 @@ fn every_example_runs() {
         if example.contains(" registry") {
             runi(&["publish", "--to", "registry"]);
         }
-        if example.starts_with("runi sign --since") {
+        if example.starts_with("runi sign --against") {
             space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
         }
         if example.starts_with("runi show") && example.contains("--output") {

@@ -49,9 +49,9 @@ fn days_are_filled_in_and_corrected() {
     run(&space, &["--start", "2026-01-04", "--end", "2026-01-04"]);
     assert_eq!(space.text("out/total.csv"), "day,amount\n2026-01-01,10\n2026-01-02,20\n2026-01-04,40\n");
     let runs = space.runi(&["runs"]);
-    assert!(runs.stderr.contains("`load-sales`: 2026-01-03; `runi run load-sales --start 2026-01-03 --end 2026-01-03`"), "{}", runs.stderr);
+    assert!(runs.stderr.contains("`load-sales` is missing 2026-01-03; `runi run load-sales --start 2026-01-03 --end 2026-01-03`"), "{}", runs.stderr);
     let shown = run(&space, &["--start", "2026-01-01", "--end", "2026-01-04"]);
-    assert!(shown.contains("3 days of `load-sales` before"), "{shown}");
+    assert!(shown.contains("3 days of `load-sales`, which ran before"), "{shown}");
     // A corrected day replaces its rows, and no others.
     space.write("in/2026-01-02.csv", "id,day,amount\n2,2026-01-02,25\n");
     run(&space, &["--start", "2026-01-02", "--end", "2026-01-02", "--again"]);
@@ -92,7 +92,7 @@ fn a_corrected_day_makes_later_results_outdated() {
     space.write("in/2026-01-01.csv", "id,day,amount\n1,2026-01-01,10\n2,2026-01-01,10\n");
     run(&space, &["load-sales", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]);
     let shown = run(&space, &days);
-    assert!(shown.contains("1 day of `count` before") && shown.contains("2 days of `load-sales` before"), "{shown}");
+    assert!(shown.contains("1 day of `count`, which ran before") && shown.contains("2 days of `load-sales`, which ran before"), "{shown}");
     assert_eq!(space.text("out/n-2026-01-01.csv"), "n\n2\n");
 }
 
@@ -171,7 +171,7 @@ fn the_days_that_a_restore_undoes_are_missing() {
     let days = ["load-sales", "--start", "2026-01-01", "--end", "2026-01-04"];
     run(&space, &days);
     space.runi(&["table", "restore", "out/sales", "--to", "0", "--yes"]).exits(0);
-    assert!(run(&space, &days).contains("1 day of `load-sales` before"));
+    assert!(run(&space, &days).contains("1 day of `load-sales`, which ran before"));
     assert_eq!(space.table("out/sales").len(), 4);
 }
 
@@ -207,7 +207,7 @@ fn days_are_promoted() {
     space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
     assert_eq!(space.text("out/2026-01-01.csv"), "id,day,amount\n1,2026-01-01,10\n");
     let shown = run(&space, &["--env", "prod", "--start", "2026-01-01", "--end", "2026-01-03"]);
-    assert!(shown.contains("2 days of `load-sales` before"), "{shown}");
+    assert!(shown.contains("2 days of `load-sales`, which ran before"), "{shown}");
 }
 
 /// Tests use the first interval of 2026.

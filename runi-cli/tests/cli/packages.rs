@@ -96,7 +96,7 @@ fn packages_are_locked_by_their_content() {
     let lock = user.text("Runi.lock");
     let content = lock.lines().find(|line| line.starts_with("content")).unwrap();
     user.write("Runi.lock", lock.replace(content, &format!("content = \"blake3:{}\"", "0".repeat(64))));
-    user.runi(&["update", "--locked"]).exits(3).stderr_has(&["Changed"]);
+    user.runi(&["update", "--locked"]).exits(3).stderr_has(&["Refused `base`"]);
 }
 
 #[test]

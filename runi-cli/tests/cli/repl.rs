@@ -146,7 +146,7 @@ fn an_export_has_only_the_steps_that_lead_to_it_and_masks_its_output() {
     let space = shop();
     repl(&space, &[], &["x = Double | filter id = 1", ":export first"])
         .exits(0)
-        .stderr_has(&["Masked", "`orders` left out 1 of the 4 rows"]);
+        .stderr_has(&["the sink masks `email`", "`orders` left out 1 of the 4 rows"]);
     let feature = space.text("features/first.dsl");
     assert!(feature.contains("name=Large") && !feature.contains("Unused") && !feature.contains("Sum"), "{feature}");
     space.runi(&["run", "first"]).exits(0);

@@ -82,7 +82,7 @@ fn small_files_are_combined_and_a_day_can_still_be_corrected() {
 fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
     let space = space();
     let shown = runi(&space, &["table", "restore", "out/sales", "--to", "1"]).stderr;
-    assert!(shown.contains("go back from version 3") && shown.contains("2 runs"), "{shown}");
+    assert!(shown.contains("in place of version 3") && shown.contains("2 runs"), "{shown}");
     assert_eq!(files(&space), 4);
     runi(&space, &["table", "restore", "out/sales", "--to", "1", "--yes"]);
     assert_eq!(total(&space), "day,amount\n2026-01-01,11\n2026-01-02,21\n");
@@ -181,7 +181,7 @@ fn a_table_gets_the_wider_types_of_a_contract() {
         assert!(refused.stderr.contains(part), "{part}: {}", refused.stderr);
     }
     let shown = runi(&space, &["table", "widen", "out/all sales", "Sale"]).stderr;
-    assert!(shown.contains("give `n`, `share`, `price`") && shown.contains("write 2 files"), "{shown}");
+    assert!(shown.contains("Would widen `n`, `share`, `price`") && shown.contains("in 2 files"), "{shown}");
     runi(&space, &["table", "widen", "out/all sales", "Sale", "--yes"]);
     runi(&space, &["run"]);
     let expected = "n,share,price,name\n1,0.5,99.9900,a\n2,0.5,99.9900,a\n3000000000,0.1,123456789.1234,b\n";

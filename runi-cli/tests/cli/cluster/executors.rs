@@ -61,7 +61,7 @@ async fn intrude(cluster: &Cluster, root: &Path) {
     }
     let address = eventually("the address", || {
         let log = std::fs::read_to_string(cluster.home.path().join("two.log")).ok().filter(|log| log.contains("Ready"))?;
-        Some(log.split_once("reach this one at ")?.1.split_whitespace().next()?.to_owned())
+        Some(log.split_once("executors of other machines at ")?.1.split_whitespace().next()?.to_owned())
     });
     let executor = json!({ "run": id, "attempt": 1, "number": number });
     for hello in [json!({ "Rows": { "executor": executor } }), json!({ "Hold": { "executor": executor, "version": "" } })] {
