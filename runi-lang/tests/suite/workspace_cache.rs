@@ -62,6 +62,17 @@ fn an_unchanged_workspace_is_not_checked_again() {
 }
 
 #[test]
+fn reusable_steps_are_cached_too() {
+    let dir = tempfile::tempdir().unwrap();
+    small(dir.path());
+    write(dir.path(), &[("features/c.dsl", "Feature: Steps\n\nStep: Twice needs id int64 gives twice int64\n  @do twice = id * 2\n")]);
+    let (cold, _) = check(dir.path());
+    assert_eq!(codes(&cold), ["features/b.dsl:E0608"]);
+    let (warm, made) = check(dir.path());
+    assert_eq!((warm.stats.cached, made), (4, false));
+}
+
+#[test]
 fn only_the_file_of_an_edited_body_is_checked() {
     let dir = tempfile::tempdir().unwrap();
     small(dir.path());

@@ -12,7 +12,6 @@ pub struct Dependence {
     pub masks: MaskSet,
     /// Whether an empty text becomes null on the way, as in `nullif(email, '')`. That a source's text is empty is as public as null, but not
     /// that a computed one is.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blank: bool,
 }
 
