@@ -39,6 +39,7 @@ pub(crate) fn open(against: &Reference, artifact: &Artifact, trust: &Trust) -> R
 
 /// As [`open`], for the value of `--against`, which must exist.
 pub(crate) fn named(against: &Reference, artifact: &Artifact, trust: &Trust) -> Result<Artifact, CommandError> {
-    open(against, artifact, trust)?
-        .ok_or_else(|| CommandError::usage(format!("`{against}` has no earlier version")).hint("leave out `--against` for the first version"))
+    open(against, artifact, trust)?.ok_or_else(|| {
+        CommandError::usage(format!("`{against}` has no earlier version")).hint("leave out `--against` for the first version")
+    })
 }

@@ -156,7 +156,8 @@ fn print_gaps(spans: &[Span], shell: &Shell) {
     for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
         let (Some(Span { scenario, first, .. }), Some(Span { last, .. })) = (gaps.first(), gaps.last()) else { continue };
         let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
-        shell.warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` fills the gap", all.join(", ")));
+        shell
+            .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` fills the gap", all.join(", ")));
     }
 }
 

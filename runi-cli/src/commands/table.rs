@@ -190,8 +190,7 @@ fn change(args: &TaskArgs, task: Task<'_>, global: &Global, shell: &Shell) -> Re
     }
     if let Some(first) = change.undone_runs.first() {
         let runs = plural(change.undone_runs.len() as u64, "run");
-        let help = format!("the rows of {runs} are not in the table any more; `runi runs {first}` shows the first one");
-        shell.warn(&help);
+        shell.warn(&format!("this undoes {runs}; `runi runs {first}` shows the first one"));
     }
     if !is_empty && !args.yes {
         shell.help("add `--yes` to do it");
@@ -220,7 +219,9 @@ fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str;
             format!("{} of `{path}` to the types of `{}`, in {files}{size}", quoted_list(&change.widened), contract.name)
         }
         Task::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
-        Task::Restore(version) => format!("version {version} of `{path}` in place of version {}, which removes {files} and brings back {added}", change.version),
+        Task::Restore(version) => {
+            format!("version {version} of `{path}` in place of version {}; this removes {files} and brings back {added}", change.version)
+        }
     };
     (words, text)
 }

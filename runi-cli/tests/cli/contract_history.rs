@@ -295,7 +295,9 @@ fn bump_needs_contracts_that_compile_but_no_data() {
         "the error is printed once: {}",
         reviewed.stdout
     );
+    space.commit("broken");
     space.write("contracts/row.contract", wider);
+    space.runi(&["contract", "bump"]).exits(1).stderr_has(&["errors in `contracts/row.contract`", "--against"]);
     std::fs::remove_dir_all(space.path("data")).unwrap();
-    space.runi(&["contract", "bump"]).exits(0).stderr_has(&["1.0.0 → 1.1.0"]);
+    space.runi(&["contract", "bump", "--against", "HEAD~1"]).exits(0).stderr_has(&["1.0.0 → 1.1.0"]);
 }

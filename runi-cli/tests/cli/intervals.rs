@@ -49,7 +49,11 @@ fn days_are_filled_in_and_corrected() {
     run(&space, &["--start", "2026-01-04", "--end", "2026-01-04"]);
     assert_eq!(space.text("out/total.csv"), "day,amount\n2026-01-01,10\n2026-01-02,20\n2026-01-04,40\n");
     let runs = space.runi(&["runs"]);
-    assert!(runs.stderr.contains("`load-sales` is missing 2026-01-03; `runi run load-sales --start 2026-01-03 --end 2026-01-03`"), "{}", runs.stderr);
+    assert!(
+        runs.stderr.contains("`load-sales` is missing 2026-01-03; `runi run load-sales --start 2026-01-03 --end 2026-01-03`"),
+        "{}",
+        runs.stderr
+    );
     let shown = run(&space, &["--start", "2026-01-01", "--end", "2026-01-04"]);
     assert!(shown.contains("3 days of `load-sales`, which ran before"), "{shown}");
     // A corrected day replaces its rows, and no others.

@@ -29,7 +29,13 @@ fn a_step_shows_its_rows_without_sensitive_values() {
     assert_eq!(done.code, Some(0), "{}", done.stderr);
     assert_eq!(done.json(), json!([{ "id": 1, "amount": 7, "email": "***" }, { "id": 3, "amount": 9, "email": "***" }]));
     let done = space.runi(&["show", "a.orders", "--limit", "1"]);
-    assert_eq!((done.stdout.lines().count(), done.stderr.contains("the output ends after 1 row;")), (2, true), "{}{}", done.stdout, done.stderr);
+    assert_eq!(
+        (done.stdout.lines().count(), done.stderr.contains("the output ends after 1 row;")),
+        (2, true),
+        "{}{}",
+        done.stdout,
+        done.stderr
+    );
     assert_eq!(space.runi(&["show", "Sum", "--format", "json"]).json(), json!([{ "total": 16 }]));
     assert!(!space.exists("out") && !space.exists(".runi/runs"));
 }

@@ -9,7 +9,6 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::edit::{with_version, with_workspace_version};
 use runi_diff::judge::next_version;
-use runi_diff::render::DecisionCounts;
 use runi_diff::{ItemKind, Request};
 use runi_lang::workspace::manifest;
 use runi_lang::workspace::manifest::FILE as MANIFEST;
@@ -39,12 +38,13 @@ pub(super) fn exec(args: &ContractBumpArgs, global: &Global, shell: &Shell) -> R
         super::select(&workspace, &report, Some(name))?;
     }
     // A file that could not be compared may have the greatest change.
-    let counts = DecisionCounts::new(&diff);
-    if counts.errors + counts.uncompared > 0 {
+    let mut broken = diff.uncompared();
+    broken.extend(diff.errors.iter().map(|error| error.place.path.as_str()));
+    if !broken.is_empty() {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
-        return Err(
-            CommandError::problems("some files cannot be compared, so no version was raised").hint("correct them, and repeat this command")
-        );
+        let files = Vec::from_iter(broken).join("`, `");
+        return Err(CommandError::problems(format!("no version was raised, because of errors in `{files}`"))
+            .hint("`runi diff` shows them; if they are in the earlier revision, choose another one with `--against`"));
     }
     let mut raised = 0;
     for item in diff.items.iter().filter(|item| item.item.kind == ItemKind::Contract) {

@@ -178,7 +178,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
         return Err(CommandError::environment(format!("the cluster cannot read the branch: {}", progress.unreachable)));
     }
     if progress.state() != State::Applied {
-        shell.status(Tone::Bad, "Refused", &format!("the commit {}; the cluster runs what it ran before", short(&progress.head)));
+        shell.status(Tone::Bad, "Stopped", &format!("before the commit {}; the cluster runs what it ran before", short(&progress.head)));
         shell.error_text(&progress.reason);
         return Ok(Exit::Problems);
     }
