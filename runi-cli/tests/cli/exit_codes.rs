@@ -214,6 +214,7 @@ fn unreadable_files_exit_with_4() {
         &["compile"],
         &["lineage"],
         &["fix"],
+        &["ci"],
         &["contract", "validate"],
         &["contract", "hash"],
         &["contract", "hash", "Other"],
@@ -223,9 +224,7 @@ fn unreadable_files_exit_with_4() {
         let Some(done) = unprivileged(&space, args) else { return crate::support::skip("`setpriv` is not installed") };
         done.exits(4).stderr_has(&["E0610", "contracts/other.contract", "permission denied"]);
     }
-    for args in [["diff"], ["ci"]] {
-        unprivileged(&space, &args).unwrap().exits(4).stdout_has(&["E0610", "contracts/other.contract", "permission denied"]);
-    }
+    unprivileged(&space, &["diff"]).unwrap().exits(4).stdout_has(&["E0610", "contracts/other.contract", "permission denied"]);
     // Commands that do not need the file work.
     unprivileged(&space, &["contract", "hash", "Row"]).unwrap().exits(0);
     unprivileged(&space, &["run", "copy-rows"]).unwrap().exits(0);
