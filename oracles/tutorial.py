@@ -94,7 +94,7 @@ class Reader:
         with log.open("w") as output:
             options = {"cwd": self.directory, "env": ENVIRONMENT, "stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
             self.terminals[name] = subprocess.Popen(["bash", "-c", f"exec {command}"], start_new_session=True, **options)
-        eventually(lambda: "Ready" in log.read_text() or self.terminals[name].poll() is not None, log.read_text)
+        eventually(lambda: re.search("Ready|Serving", log.read_text()) or self.terminals[name].poll() is not None, log.read_text)
         assert self.terminals[name].poll() is None, log.read_text()
         return log.read_text()
 
