@@ -7,6 +7,8 @@ use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::error::ArrowError;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use std::sync::Arc;
 pub(crate) const DELETED: &str = "$deleted";
 
 /// One cell of a record, before any conversion.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawCell {
     /// The column name in the source.
     pub column: String,
@@ -24,10 +26,21 @@ pub struct RawCell {
     pub json: bool,
 }
 
-/// The original records of a chunk. Only called for quarantined rows, so it may be slow.
+/// Returns the cells of a record that [`RawRecords::pack`] has written.
+pub type Unpack = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
+
+/// The original records of a chunk. Only quarantined rows need their cells, so this may be slow.
 pub trait RawRecords: Send + Sync + fmt::Debug {
     /// The cells of record `row` (from 0) of the chunk, in the order of the source.
     fn cells(&self, row: usize) -> Vec<RawCell>;
+    /// The bytes that a temporary file keeps of a record. A source that has the text of its records saves the time to split them.
+    fn pack(&self, row: usize) -> Cow<'_, [u8]> {
+        serde_json::to_vec(&self.cells(row)).unwrap_or_default().into()
+    }
+    /// The reverse of [`pack`](Self::pack). It must not keep the records in the memory.
+    fn unpack(&self) -> Unpack {
+        Arc::new(|packed| serde_json::from_slice(packed).unwrap_or_default())
+    }
     /// The number of the record in its file, from 1, not counting the header.
     fn number(&self, row: usize) -> u64;
     /// The line where the record starts, from 1. `None` for binary formats.

@@ -52,12 +52,16 @@ fn event(id: u64, who: &str, second: u64, amount: i64) -> String {
     format!(r#"{{"id":{id},"who":"{who}","at":"2020-01-01T00:{:02}:{:02}Z","amount":{amount}}}"#, second / 60, second % 60)
 }
 
-/// The pipeline, with a log instead of each directory. Its scheme is the name of the source.
-fn with_logs(space: &Space) -> Pipeline {
+fn pipeline(space: &Space) -> Pipeline {
     let mut workspace = Workspace::open(space.root(), None).unwrap();
     let report = workspace.check(|| DataFusionEngine::shared().clone()).unwrap();
     assert!(!report.has_errors(), "{:#?}", report.diagnostics);
-    let mut pipeline = workspace.pipelines(&**DataFusionEngine::shared(), &[]).unwrap().remove(0);
+    workspace.pipelines(&**DataFusionEngine::shared(), &[]).unwrap().remove(0)
+}
+
+/// The pipeline, with a log instead of each directory. Its scheme is the name of the source.
+fn with_logs(space: &Space) -> Pipeline {
+    let mut pipeline = pipeline(space);
     for node in &mut pipeline.nodes {
         if let NodeKind::Source(source) = &mut node.kind
             && source.only_new

@@ -1,11 +1,12 @@
 //! When windows close, and what a stream does if its log or its outputs change.
 
 use super::log::Topic;
-use super::{COUNT, SINKS, counts, event, options, quarantined, space, with_logs};
+use super::{COUNT, SINKS, counts, event, lines, options, pipeline, quarantined, space, with_logs};
 use crate::support::Space;
 use runi_engine::error::Blame;
 use runi_engine::run::{RunOptions, RunOutcome, Stream, follow, run};
 use runi_model::ir::Pipeline;
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -100,6 +101,22 @@ fn rows_beyond_the_memory_wait_on_the_disk() {
     assert!(step(&mut stream).unwrap().error.is_none());
     assert_eq!((counts(&space), quarantined(&space, "out/invalid")), (vec![2], vec![("type:amount".to_owned(), invalid)]));
     assert_eq!(space.leftovers(), [""; 0]);
+}
+
+#[test]
+fn the_quarantine_gets_the_same_records_of_files_from_the_disk_as_from_the_memory() {
+    let invalid = event(3, "ann", 3, 1).replace(r#""amount":1"#, r#""amount":"one""#);
+    let [from_disk, from_memory] = [0, usize::MAX].map(|cache_bytes| {
+        let space = space(&["@window(1m, on=at)", COUNT, SINKS]);
+        space.write("events/a.jsonl", [at(&[1]), vec!["{".to_owned(), String::new(), invalid.clone()], at(&[2])].concat().join("\n"));
+        let mut options = RunOptions::new(space.root());
+        (options.stream.cache_bytes, options.stream.closes) = (cache_bytes, true);
+        assert!(run(&pipeline(&space), &options).error.is_none());
+        assert!(quarantined(&space, "out/invalid").contains(&("type:amount".to_owned(), invalid.clone())));
+        let rows = lines(&space, "out/invalid").into_iter().map(|line| serde_json::from_str::<serde_json::Value>(&line).unwrap());
+        rows.map(|row| ["file", "row", "line", "record"].map(|column| row.get(column).unwrap().to_string())).collect::<BTreeSet<_>>()
+    });
+    assert_eq!(from_disk, from_memory);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::input::{origins, take};
 use crate::error::EngineError;
-use crate::rows::{CellFailures, Chunk, RawCell, RawRecords, Rows};
+use crate::rows::{CellFailures, Chunk, Origins, RawCell, RawRecords, Rows, Unpack};
 use crate::run::spool;
 use crate::sealed::SealedFile;
 use crate::sink::TempDirectory;
@@ -11,7 +11,7 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, LargeBinaryArray, LargeBinar
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
-use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -30,7 +30,8 @@ pub(super) struct Spill {
     files: Vec<Weak<SealedFile>>,
 }
 
-/// A batch on the disk. Its columns are those of the rows, one for each column with failures, and one with the [`Record`]s.
+/// A batch on the disk. Its columns are those of the rows, one for each column with failures, one with the [`Place`]s, and one with
+/// the records.
 #[derive(Clone)]
 pub(super) struct Spilled {
     file: Arc<SealedFile>,
@@ -44,15 +45,15 @@ pub(super) struct Spilled {
     style: Style,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone)]
 struct Style {
+    unpack: Unpack,
     names_are_data: bool,
     quotes_texts: bool,
 }
 
-/// The number, the line, the offset and the cells of a record, as [`RawRecords`] returns them.
-#[derive(Default, Serialize, Deserialize)]
-struct Record(u64, Option<u64>, Option<(i32, u64)>, Vec<(String, Option<String>, bool)>);
+/// The number, the line and the offset of a record, as [`RawRecords`] returns them.
+type Place = (u64, Option<u64>, Option<(i32, u64)>);
 
 impl Spill {
     pub(super) fn new(root: &Path, limit: u64) -> Self {
@@ -66,11 +67,7 @@ impl Spill {
     pub(super) fn write(&mut self, rows: &Rows, failures: &[CellFailures]) -> Result<Spilled, EngineError> {
         let origins = origins(rows)?;
         let (chunk, raw) = (&origins.chunk, &origins.chunk.raw);
-        let records = (0..rows.len()).map(|row| origins.record(row)).map(|at| {
-            let cells = raw.cells(at).into_iter().map(|cell| (cell.column, cell.text, cell.json));
-            Record(raw.number(at), raw.line(at), raw.offset(at), cells.collect())
-        });
-        let block = encode(&rows.batch, failures, records).map_err(EngineError::engine("cannot write held rows"))?;
+        let block = encode(&rows.batch, failures, origins).map_err(EngineError::engine("cannot write held rows"))?;
         self.files.retain(|file| file.strong_count() > 0);
         let used = self.bytes();
         if used + block.len() as u64 > self.limit {
@@ -88,7 +85,7 @@ impl Spill {
             failed: failures.iter().map(|failed| failed.column).collect(),
             source: Arc::clone(&chunk.source),
             name: Arc::clone(&chunk.file),
-            style: Style { names_are_data: raw.names_are_data(), quotes_texts: raw.quotes_texts() },
+            style: Style { unpack: raw.unpack(), names_are_data: raw.names_are_data(), quotes_texts: raw.quotes_texts() },
         })
     }
 
@@ -101,16 +98,19 @@ impl Spill {
     }
 }
 
-fn encode(batch: &RecordBatch, failures: &[CellFailures], records: impl Iterator<Item = Record>) -> Result<Vec<u8>, ArrowError> {
-    let mut texts = LargeBinaryBuilder::new();
-    for record in records {
-        serde_json::to_writer(&mut texts, &record).map_err(std::io::Error::from)?;
-        texts.append_value([]);
+fn encode(batch: &RecordBatch, failures: &[CellFailures], origins: &Origins) -> Result<Vec<u8>, ArrowError> {
+    let (raw, mut places, mut records) = (&origins.chunk.raw, LargeBinaryBuilder::new(), LargeBinaryBuilder::new());
+    for at in (0..batch.num_rows()).map(|row| origins.record(row)) {
+        let place: Place = (raw.number(at), raw.line(at), raw.offset(at));
+        serde_json::to_writer(&mut places, &place).map_err(std::io::Error::from)?;
+        places.append_value([]);
+        records.append_value(raw.pack(at));
     }
     let failures = failures.iter().map(|failed| Arc::new(BooleanArray::new(failed.rows.clone(), None)) as ArrayRef);
-    let columns = batch.columns().iter().cloned().chain(failures).chain([Arc::new(texts.finish()) as ArrayRef]);
+    let columns =
+        batch.columns().iter().cloned().chain(failures).chain([places, records].map(|mut all| Arc::new(all.finish()) as ArrayRef));
     let all = RecordBatch::try_from_iter(columns.enumerate().map(|(at, column)| (at.to_string(), column)))?;
-    // Each record repeats the names of its columns and the values of its row.
+    // Each record repeats the values of its row, and often the names of its columns.
     Ok(zstd::bulk::compress(&spool::encode(&all, &all.schema())?, 1)?)
 }
 
@@ -128,40 +128,47 @@ impl Spilled {
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns.by_ref().take(self.schema.fields().len()).cloned().collect())?;
         let failures = self.failed.iter().zip(columns.by_ref());
         let failures = failures.map(|(column, rows)| CellFailures { column: *column, rows: rows.as_boolean().values().clone() }).collect();
-        let texts = columns.next().ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?.as_binary().clone();
-        let raw = Box::new(Records { texts, style: self.style });
+        let (places, records) =
+            columns.next().zip(columns.next()).ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?;
+        let raw = Box::new(Records { places: places.as_binary().clone(), packed: records.as_binary().clone(), style: self.style.clone() });
         Ok((Rows::from_chunk(batch, Chunk { source: Arc::clone(&self.source), file: Arc::clone(&self.name), raw }), failures))
     }
 }
 
-#[derive(Debug)]
 struct Records {
-    texts: LargeBinaryArray,
+    places: LargeBinaryArray,
+    packed: LargeBinaryArray,
     style: Style,
 }
 
+impl fmt::Debug for Records {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Records").finish_non_exhaustive()
+    }
+}
+
 impl Records {
-    fn record(&self, row: usize) -> Record {
+    fn place(&self, row: usize) -> Place {
         // This process has written the text, and the encryption shows that it is unchanged.
-        serde_json::from_slice(self.texts.value(row)).unwrap_or_default()
+        serde_json::from_slice(self.places.value(row)).unwrap_or_default()
     }
 }
 
 impl RawRecords for Records {
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        self.record(row).3.into_iter().map(|(column, text, json)| RawCell { column, text, json }).collect()
+        (self.style.unpack)(self.packed.value(row))
     }
 
     fn number(&self, row: usize) -> u64 {
-        self.record(row).0
+        self.place(row).0
     }
 
     fn line(&self, row: usize) -> Option<u64> {
-        self.record(row).1
+        self.place(row).1
     }
 
     fn offset(&self, row: usize) -> Option<(i32, u64)> {
-        self.record(row).2
+        self.place(row).2
     }
 
     fn names_are_data(&self) -> bool {
@@ -173,6 +180,6 @@ impl RawRecords for Records {
     }
 
     fn buffers(&self) -> Vec<Buffer> {
-        vec![self.texts.values().clone()]
+        vec![self.places.values().clone(), self.packed.values().clone()]
     }
 }

@@ -19,10 +19,10 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// A commit reads the entries after the last checkpoint several times. So a stream adds a checkpoint after this many versions.
-const STREAM_INTERVAL: u64 = 10;
+/// A commit reads the entries after the last checkpoint several times. So a table gets another checkpoint after this many versions.
+const SHORT_INTERVAL: u64 = 10;
 /// Such a checkpoint is deleted after this many versions, when no reader needs it any more.
-const STREAM_CHECKPOINT_AGE: u64 = 10 * STREAM_INTERVAL;
+const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
 /// A file is short-lived if it was in the table for less than the time that the table keeps removed files, divided by this number.
 const SHORT_LIFE: u32 = 100;
 
@@ -35,7 +35,7 @@ pub(super) struct Checkpoints {
 
 impl Checkpoints {
     pub(super) fn is_due(&self, version: u64) -> bool {
-        self.is_asked(version) || self.is_stream && (version + 1).is_multiple_of(STREAM_INTERVAL)
+        self.is_asked(version) || (version + 1).is_multiple_of(SHORT_INTERVAL)
     }
 
     fn is_asked(&self, version: u64) -> bool {
@@ -45,16 +45,16 @@ impl Checkpoints {
     /// Writes the checkpoint that is due after `version`, and deletes what it replaces.
     pub(super) async fn create(&self, path: &Path, version: u64) -> DeltaResult<()> {
         let Some(table) = load(path).await? else { return Ok(()) };
-        if !self.is_stream {
+        if self.is_stream {
+            create_small(&table, version).await?;
+        } else {
             checkpoints::create_checkpoint(&table, None).await?;
-            if table.snapshot()?.table_config().enable_expired_log_cleanup() {
+            if self.is_asked(version) && table.snapshot()?.table_config().enable_expired_log_cleanup() {
                 check_retention(&table)?;
                 checkpoints::cleanup_metadata(&table, None).await?;
             }
-            return Ok(());
         }
-        create_small(&table, version).await?;
-        let Some(old) = version.checked_sub(STREAM_CHECKPOINT_AGE).filter(|old| !self.is_asked(*old)) else { return Ok(()) };
+        let Some(old) = version.checked_sub(SHORT_AGE).filter(|old| !self.is_asked(*old)) else { return Ok(()) };
         // If the log begins with it, later versions need it.
         if table.log_store().object_store(None).head(&entry_name(old.saturating_sub(1)).into()).await.is_ok() {
             delete(&table, vec![checkpoint_name(old)]).await?;

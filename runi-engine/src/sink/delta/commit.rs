@@ -54,7 +54,7 @@ pub(super) struct Change {
     /// See [`Batch::mask_keys`].
     #[serde(default)]
     mask_key: Option<i64>,
-    /// Whether a stream makes the commit. Its table gets more checkpoints.
+    /// Whether a stream makes the commit. Its table gets smaller checkpoints.
     #[serde(default)]
     pub(super) is_stream: bool,
 }

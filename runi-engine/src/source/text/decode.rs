@@ -1,8 +1,8 @@
 //! Converts a piece of text to batches, one after another.
 
-use super::{Marks, Refusal, Span, TextFormat, TextPiece};
+use super::{Marks, Refusal, Span, TextFile, TextFormat, TextPiece};
 use crate::error::EngineError;
-use crate::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows};
+use crate::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows, Unpack};
 use crate::source::cell::Cell;
 use crate::source::column::{Cells, build};
 use crate::source::path_columns::Constant;
@@ -196,12 +196,26 @@ impl<F> TextRecords<F> {
     }
 }
 
+impl<F: TextFormat> TextFile<F> {
+    fn cells(&self, record: &[u8]) -> Vec<RawCell> {
+        let mut cells = self.format.raw(record);
+        cells.extend(file_cells(&self.file, &self.in_path));
+        cells
+    }
+}
+
 impl<F: TextFormat> RawRecords for TextRecords<F> {
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        let file = &self.piece.file;
-        let mut cells = file.format.raw(self.piece.span(self.record(row)).slice(&self.piece.data));
-        cells.extend(file_cells(&file.file, &file.in_path));
-        cells
+        self.piece.file.cells(&self.pack(row))
+    }
+
+    fn pack(&self, row: usize) -> Cow<'_, [u8]> {
+        self.piece.span(self.record(row)).slice(&self.piece.data).into()
+    }
+
+    fn unpack(&self) -> Unpack {
+        let file = Arc::clone(&self.piece.file);
+        Arc::new(move |record| file.cells(record))
     }
 
     fn number(&self, row: usize) -> u64 {

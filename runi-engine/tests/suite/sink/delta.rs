@@ -227,6 +227,17 @@ fn a_commit_in_the_log_is_valid_even_if_a_later_step_fails() {
 }
 
 #[test]
+fn a_table_has_a_recent_checkpoint_and_loses_the_old_ones_that_it_has_not_asked_for() {
+    let (root, location) = (tempdir().unwrap(), delta("t"));
+    for id in 0..120 {
+        write(&appending(root.path(), &location), &[rows(id, id + 1)]);
+    }
+    let has_checkpoint = |version: &u64| root.path().join(format!("t/_delta_log/{version:020}.checkpoint.parquet")).exists();
+    assert_eq!((0..120).filter(has_checkpoint).collect::<Vec<_>>(), [29, 39, 49, 59, 69, 79, 89, 99, 109, 119]);
+    assert_eq!(ids(&read(&root.path().join("t"))), (0..120).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_linked_log_is_rejected() {
     let (root, other) = (tempdir().unwrap(), tempdir().unwrap());
     std::fs::create_dir(root.path().join("t")).unwrap();
