@@ -134,6 +134,10 @@ fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Cat
         written.map(|(writer, dataset)| (writer.sink.as_str(), Name::Dataset(&dataset.id).file())).collect();
     let (rules, results) = (summary::broken_rules(record), summary::checks(record));
     html! {
+        // The address of a webhook can be a secret.
+        @for alert in record.alerts.iter().filter(|alert| alert.error.is_some()) {
+            p.verdict.failed { "The alert on " code { (alert.on) } " could not be sent." }
+        }
         @if !record.stages.is_empty() {
             h2 { "Where the rows went" }
             (table("Stages", ["Stage", "#In", "#Passed", "#Quarantined", "#Filtered", "#Consumed"], record.stages.iter().map(stage)))

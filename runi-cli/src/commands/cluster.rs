@@ -132,6 +132,8 @@ impl ClusterCommand {
                 let directory = args.machine.directory(global)?;
                 restore(&global.directory().join(&args.file), &directory, &args.machine.name())?;
                 shell.status(Tone::Good, "Restored", &format!("`{}`; `runi up --state {0}` starts the cluster", directory.display()));
+                shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
+                shell.help("revoke and set again what has changed since; with an earlier key for masks, tables would get other hashes");
             }
             Self::Join(args) => {
                 let (directory, name) = (args.machine.directory(global)?, args.machine.name());

@@ -121,10 +121,11 @@ fn unknown_scenario(wanted: &str, known: &BTreeSet<String>) -> CommandError {
     CommandError::usage(format!("the log has no run of `{wanted}`")).hint(hint)
 }
 
-/// How a run ended, and whether a later command completed its publish.
+/// How a run ended, and what is special about it.
 fn status(record: &RunRecord) -> String {
-    let status = format!("{}{}", record.status, if record.replayed.is_empty() { "" } else { " (replay)" });
-    if record.completed_at.is_some() { format!("{status} (completed later)") } else { status }
+    let (replay, later) = ((!record.replayed.is_empty()).then_some("replay"), record.completed_at.is_some().then_some("completed later"));
+    let notes = [replay, later, render::run::lost_alert(record)].into_iter().flatten();
+    notes.fold(record.status.to_string(), |status, note| format!("{status} ({note})"))
 }
 
 /// Whether the log has earlier and later intervals of a scenario, but not those between them. Another machine may have processed them.

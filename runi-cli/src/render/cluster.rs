@@ -1,5 +1,6 @@
 //! Runs and scenarios of a cluster as text.
 
+use super::run::lost_alert;
 use super::text::{bytes, duration, number, plural, table};
 use crate::shell::{Shell, Tone};
 use runi_api::v1::action::Kind;
@@ -28,12 +29,17 @@ fn reason(run: &Run) -> String {
     if let Some(following) = run.following.as_ref().filter(|_| run.state() == State::Running) {
         return progress(following);
     }
-    match run.state() {
+    let reason = match run.state() {
         State::Running if !run.executors.is_empty() => run.reason.clone(),
         // A job can succeed although rows stay.
         State::Succeeded if run.job().is_some() => run.reason.clone(),
         State::Succeeded | State::Running => String::new(),
         _ => run.reason.lines().next().unwrap_or_default().to_owned(),
+    };
+    match serde_json::from_str(&run.record).ok().and_then(|record| lost_alert(&record)) {
+        Some(lost) if reason.is_empty() => lost.to_owned(),
+        Some(lost) => format!("{reason}; {lost}"),
+        None => reason,
     }
 }
 

@@ -6,6 +6,11 @@ use runi_model::record::{DriftRecord, NotWritten, RuleCount, RunRecord, RunStatu
 use std::cmp::Reverse;
 use std::fmt::Write;
 
+/// What a list of runs adds to the state of a run whose alert has reached nobody.
+pub(crate) fn lost_alert(record: &RunRecord) -> Option<&'static str> {
+    record.alerts.iter().any(|alert| alert.error.is_some()).then_some("an alert could not be sent")
+}
+
 pub(crate) fn to_text(record: &RunRecord) -> String {
     let mut out = String::new();
     let status = match record.status {

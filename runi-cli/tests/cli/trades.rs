@@ -181,6 +181,17 @@ fn alerts_contain_counts_but_no_rows() {
 }
 
 #[test]
+fn an_alert_that_has_reached_nobody_shows_in_the_list_of_runs_and_in_the_dashboard() {
+    let (space, _) = run_trades();
+    space.replace("Runi.toml", "out/alerts/finance.jsonl", "http://127.0.0.1:1/hook");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.runi(&["runs"]).exits(0).stdout.matches("succeeded (an alert could not be sent)").count(), 1);
+    space.runi(&["dashboard", "--out", "site"]).exits(0);
+    let pages = space.contents("site").into_values().map(|page| String::from_utf8(page).unwrap());
+    assert_eq!(pages.filter(|page| page.contains("The alert on <code>invalid</code> could not be sent")).count(), 1);
+}
+
+#[test]
 fn a_missing_secret_is_reported_with_its_name() {
     let space = Space::fixture("trades");
     space.replace("Runi.toml", "/srv/trades/incoming/*.jsonl", "data/trades.jsonl");

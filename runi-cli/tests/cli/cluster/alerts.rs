@@ -49,4 +49,8 @@ fn a_run_without_its_secret_causes_an_alert() {
     assert_eq!(cluster.run(space.root(), &["apply", "--wait"]).status.code(), Some(1));
     assert!(next()["messages"][0].as_str().unwrap().contains("at least 2"));
     assert!(alerts.try_recv().is_err() && never.try_recv().is_err());
+    for list in [&["ps"][..], &["runs", "--cluster"]] {
+        let text = String::from_utf8(cluster.run(space.root(), list).stdout).unwrap();
+        assert_eq!(text.matches("; an alert could not be sent").count(), 1, "{text}");
+    }
 }
