@@ -11,7 +11,7 @@ use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -159,10 +159,6 @@ impl Agent {
         &self.limits.unenforced
     }
 
-    fn active(&self) -> MutexGuard<'_, HashMap<(String, u32), watch::Sender<bool>>> {
-        lock(&self.active)
-    }
-
     /// Serves the cluster until the cluster removes this machine, and returns its answer. Runs go on while the cluster cannot be reached.
     pub async fn serve(self: Arc<Self>) -> Status {
         let mut wait = Duration::from_millis(100);
@@ -188,7 +184,7 @@ impl Agent {
     }
 
     async fn attend(self: &Arc<Self>) -> Result<(), Status> {
-        let active = self.active().keys().map(|(run, number)| Attempt { run: run.clone(), number: *number }).collect();
+        let active = lock(&self.active).keys().map(|(run, number)| Attempt { run: run.clone(), number: *number }).collect();
         let request = AttendRequest {
             directories: crate::job::directory_ids(&self.options.data),
             name: self.options.name.clone(),
@@ -212,15 +208,15 @@ impl Agent {
                     let run = start.run.clone().unwrap_or_default();
                     let (cancel, cancelled) = watch::channel(false);
                     let key = (run.id.clone(), run.attempt);
-                    self.active().insert(key.clone(), cancel);
+                    lock(&self.active).insert(key.clone(), cancel);
                     let agent = Arc::clone(self);
                     tokio::spawn(async move {
                         run::run(&agent, start, cancelled).await;
-                        agent.active().remove(&key);
+                        lock(&agent.active).remove(&key);
                     });
                 }
                 Some(order::Order::Cancel(Attempt { run, number })) => {
-                    if let Some(cancel) = self.active().get(&(run, number)) {
+                    if let Some(cancel) = lock(&self.active).get(&(run, number)) {
                         cancel.send_replace(true);
                     }
                 }
@@ -236,12 +232,12 @@ impl Agent {
 
     /// Cancels all runs, and waits until they have ended. The cluster will run them again.
     pub async fn stop(&self) {
-        for cancel in self.active().values() {
+        for cancel in lock(&self.active).values() {
             cancel.send_replace(true);
         }
         self.hosted.stop();
         for _ in 0..100 {
-            if self.active().is_empty() && self.hosted.is_empty() {
+            if lock(&self.active).is_empty() && self.hosted.is_empty() {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

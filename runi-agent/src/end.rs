@@ -73,19 +73,7 @@ impl End {
         };
         let has_lost_a_step = state == State::Failed && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record.map(Value::to_string).filter(|record| record.len() <= MAX_RECORD).unwrap_or_default();
-        Self {
-            state,
-            reason,
-            cause,
-            reported,
-            duration: Duration::ZERO,
-            usage: None,
-            record,
-            examples: examples(&output),
-            output: None,
-            has_lost_a_step,
-            is_lost: false,
-        }
+        Self { state, cause, reported, record, examples: examples(&output), has_lost_a_step, ..Self::failed(reason) }
     }
 
     /// For a slice that reaches only listed hosts. A client of Kafka asks one broker for the addresses of all, which people easily overlook.

@@ -152,9 +152,7 @@ fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, St
 pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, String> {
     let root = directories_of(&run.herd, directories).into_iter().next();
     let root = root.ok_or_else(|| format!("the agent has no data directory for the herd `{}`", run.herd))?;
-    let path = Path::new(runi_state::DIRECTORY).join(directory_of(run, "steps", &run.scenario));
-    create(root, &root.join(&path))?;
-    Ok(Mount { target: SPILLS.into(), base: root.to_owned(), path, writable: true })
+    Ok(Mount { target: SPILLS.into(), ..state(root, &directory_of(run, "steps", &run.scenario), root, "")? })
 }
 
 /// A directory in `.runi` that belongs to one scenario or herd.

@@ -13,8 +13,7 @@ use runi_api::v1::{AppendLogRequest, Attempt, GetArtifactRequest, Override, Repo
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
-use runi_telemetry::Cause;
-use runi_telemetry::{OwnPlace, Work};
+use runi_telemetry::{Cause, OwnPlace, Work};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -44,9 +43,12 @@ pub(crate) fn name(run: &Run) -> String {
     format!("{}-{}", run.id, run.attempt)
 }
 
+pub(crate) fn attempt(run: &Run) -> Attempt {
+    Attempt { run: run.id.clone(), number: run.attempt }
+}
+
 pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Receiver<bool>) {
     let run = start.run.clone().unwrap_or_default();
-    let attempt = Attempt { run: run.id.clone(), number: run.attempt };
     let archive = agent.options.directory.join("artifacts").join(format!("{}.tar", name(&run)));
     let mut steps = Steps::default();
     let own = Some(OwnPlace { path: start.outputs.clone(), environment: run.environment.clone() }).filter(|own| !own.path.is_empty());
@@ -71,7 +73,7 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         pipeline.map(|pipeline| Work::of(&pipeline, &runi_telemetry::Places { root, own }, end.reported.as_ref()).to_json(MAX_RECORD));
     let _ = tokio::fs::remove_file(&archive).await;
     let report = ReportEndRequest {
-        attempt: Some(attempt),
+        attempt: Some(attempt(&run)),
         state: end.state.into(),
         reason: end.reason,
         record: end.record,
@@ -376,9 +378,8 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             }
             // The warnings of a job could name a partition of the person.
             if !text.is_empty() && !run.job().is_some() {
-                let attempt = Attempt { run: run.id.clone(), number: run.attempt };
                 let length = text.len() as u64;
-                let request = AppendLogRequest { attempt: Some(attempt), offset, text };
+                let request = AppendLogRequest { attempt: Some(attempt(run)), offset, text };
                 offset += length;
                 while let Err(error) = agent.call(async |client| client.append_log(request.clone()).await).await {
                     if !is_transient(&error) {

@@ -4,7 +4,8 @@
 
 use crate::agent::Agent;
 use crate::end::MAX_RECORD;
-use runi_api::v1::{Attempt, Backlog, ReportProgressRequest, Run};
+use crate::run::attempt;
+use runi_api::v1::{Backlog, ReportProgressRequest, Run};
 use runi_model::record::{RunRecord, RunStatus, StreamRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -92,7 +93,7 @@ impl Follower {
             let Some(stream) = stream.filter(|_| runs.iter().all(|record| record.status == RunStatus::Succeeded)) else { continue };
             let record = runs.last().and_then(|record| serde_json::to_string(record).ok()).filter(|record| record.len() <= MAX_RECORD);
             self.report.send_replace(Some(ReportProgressRequest {
-                attempt: Some(Attempt { run: run.id.clone(), number: run.attempt }),
+                attempt: Some(attempt(run)),
                 backlog: Some(backlog(&stream)),
                 caught_up,
                 record: record.unwrap_or_default(),

@@ -151,7 +151,7 @@ impl Catalog {
                 if found.is_empty() {
                     found.push(catalog.add_input(pipeline, node, source));
                 }
-                let herd = catalog.herd(pipeline);
+                let herd = pipeline.herd_in(workspace);
                 for at in &found {
                     if let Some(dataset) = catalog.datasets.get_mut(*at).filter(|dataset| dataset.herd == herd) {
                         dataset.readers.insert(pipeline.slug.clone());
@@ -197,14 +197,9 @@ impl Catalog {
         Some((dataset, dataset.columns.get(column)?))
     }
 
-    /// Scenarios without a herd belong to one with the name of the workspace.
-    fn herd(&self, pipeline: &Pipeline) -> String {
-        pipeline.herd.clone().unwrap_or_else(|| slug(&self.workspace))
-    }
-
     /// The position of the dataset of the scenario's herd at a place. Adds it if it is new.
     fn add(&mut self, pipeline: &Pipeline, place: &str, location: &Location) -> usize {
-        let herd = self.herd(pipeline);
+        let herd = pipeline.herd_in(&self.workspace);
         let id = dataset_id(&self.workspace, &self.environment, &herd, place);
         *self.by_id.entry(id.clone()).or_insert_with(|| {
             self.datasets.push(Dataset {

@@ -6,9 +6,11 @@
 //! dialect    What differs between the databases.
 //! script     Puts the statements of all scenarios into one transaction.
 //! rust       Writes a crate instead.
+//! gaps       What a script or a crate lacks.
 //! ```
 
 mod dialect;
+mod gaps;
 mod lower;
 mod quote;
 mod rust;
@@ -18,24 +20,30 @@ mod translate;
 pub use dialect::{Dialect, DuckDb, Postgres};
 pub use rust::{Crate, rust};
 
+use runi_model::contract::OnFail;
 use runi_model::diagnostic::{Code, Severity};
 use runi_model::diagnostics::emit::REFUSED_INPUT;
 use runi_model::graph::Graph;
-use runi_model::ir::{Origin, Pipeline, SourceNode};
+use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
+use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 use std::fmt;
 
 /// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
 type Expressed<T> = Result<T, String>;
 
+/// Refuses the first case that applies.
+fn refuse(cases: &[(bool, &str)]) -> Expressed<()> {
+    cases.iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err((*what).to_owned()))
+}
+
 /// Refuses a source that neither SQL nor Rust can express.
 fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
-    let refused = [
+    refuse(&[
         (pipeline.stream.is_some(), "a stream, because it does not remember earlier runs"),
         (source.reads_only_new(), "`since=`, because it does not remember earlier runs"),
         (source.contract.as_ref().is_some_and(|binding| !binding.contract.renamed.is_empty()), "`@renamed_from`"),
-    ];
-    refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what.to_owned()))
+    ])
 }
 
 /// A limit of `@range` or `@length` as SQL. `literal` writes those that are not exact numbers.
@@ -83,11 +91,7 @@ pub struct Script {
 /// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
-    let (scenarios, gaps) = in_order(pipelines, |pipeline| {
-        let mut scenario = lower::lower(pipeline, pipelines, dialect)?;
-        let gaps = std::mem::take(&mut scenario.gaps);
-        Ok((scenario, gaps))
-    });
+    let (scenarios, gaps) = in_order(pipelines, |pipeline| lower::lower(pipeline, pipelines, dialect));
     Script { text: script::write(&scenarios, &gaps, dialect), gaps }
 }
 
@@ -124,4 +128,19 @@ fn key_variable(pipeline: &Pipeline) -> Expressed<String> {
     let reference = pipeline.mask_key.as_deref().ok_or("a keyed mask without a `mask_key`")?;
     let words = reference.trim_start_matches("secret://").replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     Ok(format!("RUNI_KEY_{}", words.to_ascii_uppercase()))
+}
+
+fn title(pipeline: &Pipeline) -> String {
+    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
+    format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line)
+}
+
+/// A step that only checks conditions.
+fn conditions(then: Vec<Condition>, on_fail: OnFail, bindings: &Bindings) -> RowsNode {
+    RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail }
+}
+
+/// The name, and then the same with a number, for when it is taken.
+fn numbered(name: &str) -> impl Iterator<Item = String> {
+    std::iter::once(name.to_owned()).chain((2..).map(move |number| format!("{name}_{number}")))
 }

@@ -3,7 +3,7 @@
 use crate::archive;
 use crate::error::ArtifactError;
 use crate::layout::Layout;
-use crate::oci::{CREATED, Descriptor, Digest, Index, Manifest, REVISION, TITLE, VERSION, hex};
+use crate::oci::{CREATED, Descriptor, Digest, Index, Manifest, REVISION, TITLE, hex};
 use crate::plans;
 use crate::reference::{Place, Reference, Which};
 use runi_model::contract::Contract;
@@ -90,23 +90,22 @@ impl Artifact {
             }
             Place::Directory(path) => Layout::open(path)?,
             Place::Registry { .. } => {
-                let directory = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
-                let (artifact, _) = reference.pull(&Layout::create(directory.path())?)?;
+                let (directory, layout) = Layout::temporary()?;
+                let (artifact, _) = reference.pull(&layout)?;
                 return Ok(Self { _temporary: Some(Arc::new(directory)), ..artifact });
             }
         };
         let artifacts = layout.artifacts()?;
-        let version = |manifest: &Manifest| manifest.version().and_then(|version| version.parse::<Version>().ok());
-        let newest = artifacts.iter().map(|(_, manifest)| version(manifest)).max().flatten();
+        let newest = artifacts.iter().map(|(_, manifest)| manifest.parsed_version()).max().flatten();
         let is_wanted = |(descriptor, manifest): &&(Descriptor, Manifest)| match &reference.which {
-            Which::Newest => version(manifest) == newest,
+            Which::Newest => manifest.parsed_version() == newest,
             Which::Version(wanted) => manifest.version() == Some(wanted),
             Which::Digest(digest) => descriptor.digest == *digest,
         };
         match artifacts.iter().filter(is_wanted).collect::<Vec<_>>().as_slice() {
             [(descriptor, manifest)] => Self::new(layout, descriptor.clone(), manifest.clone()),
             [] => {
-                let mut known: Vec<Version> = artifacts.iter().filter_map(|(_, manifest)| version(manifest)).collect();
+                let mut known: Vec<Version> = artifacts.iter().filter_map(|(_, manifest)| manifest.parsed_version()).collect();
                 known.sort_unstable();
                 let known: Vec<String> = known.iter().map(ToString::to_string).collect();
                 let known = if known.is_empty() { String::new() } else { format!("; it has the versions {}", known.join(", ")) };
@@ -159,13 +158,13 @@ impl Artifact {
 
     #[must_use]
     pub fn version(&self) -> Option<&str> {
-        self.annotation(VERSION)
+        self.manifest.version()
     }
 
     /// `None` if it has no valid version.
     #[must_use]
     pub fn parsed_version(&self) -> Option<Version> {
-        self.version()?.parse().ok()
+        self.manifest.parsed_version()
     }
 
     /// The id of the commit.
@@ -185,9 +184,8 @@ impl Artifact {
         self.annotation(UNCOMMITTED).is_some()
     }
 
-    /// The digest of a layer.
-    pub(crate) fn layer_digest(&self, title: &str) -> Option<&Digest> {
-        self.manifest.layers.iter().find(|layer| layer.title() == title).map(|layer| &layer.digest)
+    pub(crate) fn layer(&self, title: &str) -> Option<&Descriptor> {
+        self.manifest.layers.iter().find(|layer| layer.title() == title)
     }
 
     /// The program that built it, such as `runi 0.1.0`.
@@ -218,8 +216,7 @@ impl Artifact {
     /// # Errors
     /// When there is no such layer, or when it is damaged.
     pub fn read(&self, title: &str) -> Result<Vec<u8>, ArtifactError> {
-        let layer = self.manifest.layers.iter().find(|layer| layer.title() == title);
-        self.layout.read(layer.ok_or_else(|| ArtifactError::damaged(title, "the artifact does not contain it"))?)
+        self.layout.read(self.layer(title).ok_or_else(|| ArtifactError::damaged(title, "the artifact does not contain it"))?)
     }
 
     /// The files of the workspace, by path.
@@ -248,7 +245,7 @@ impl Artifact {
     /// As [`Self::read`], and when another version of Runi wrote them in a form that this one cannot read.
     pub fn plan(&self, environment: &str) -> Result<Option<Vec<Pipeline>>, ArtifactError> {
         let title = plans::title(environment);
-        if !self.manifest.layers.iter().any(|layer| layer.title() == title) {
+        if self.layer(&title).is_none() {
             return Ok(None);
         }
         let plan = plans::read(&self.read(&title)?);

@@ -32,12 +32,6 @@ impl Listed {
     }
 }
 
-fn temporary() -> Result<(tempfile::TempDir, Layout), ArtifactError> {
-    let directory = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
-    let layout = Layout::create(directory.path())?;
-    Ok((directory, layout))
-}
-
 impl Place {
     /// The workspaces of a registry. What cannot be read is an error in the list.
     ///
@@ -54,7 +48,7 @@ impl Place {
             Self::Registry { .. } => {
                 let Self::Registry { host, repository } = self.join(REPOSITORY) else { return Ok(Vec::new()) };
                 let remote = Remote::connect(&host, &repository)?;
-                let (_directory, layout) = temporary()?;
+                let (_directory, layout) = Layout::temporary()?;
                 // A workspace may have the name of this repository. Its tags are versions.
                 let mut tags: Vec<String> = remote.tags()?;
                 tags.retain(|tag| tag.parse::<Version>().is_err() && !tag.starts_with("sha256-"));
@@ -71,11 +65,10 @@ impl Place {
     pub fn list(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
         let Self::Registry { host, repository } = self.join(REPOSITORY) else { return Ok(()) };
         let remote = Remote::connect(&host, &repository)?;
-        let (_directory, layout) = temporary()?;
+        let (_directory, layout) = Layout::temporary()?;
         let tag = slug(artifact.name());
-        let version = |text: Option<&str>| text.and_then(|text| text.parse::<Version>().ok());
         if let Ok(Some(listed)) = read(&remote, &tag, &layout)
-            && version(listed.version.as_deref()) >= version(artifact.version())
+            && listed.version.and_then(|text| text.parse::<Version>().ok()) >= artifact.parsed_version()
         {
             return Ok(());
         }

@@ -89,8 +89,8 @@ pub(crate) struct Connection {
     http: reqwest::Client,
     token: RefCell<Option<Token>>,
     login: Login,
-    host: String,
-    repository: String,
+    pub host: String,
+    pub repository: String,
     /// The address of the repository, with a `/` at its end.
     base: Url,
 }

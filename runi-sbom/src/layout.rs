@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
+use tempfile::TempDir;
 
 const MARKER: &str = "oci-layout";
 const MARKER_TEXT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
@@ -55,6 +56,13 @@ impl Layout {
             layout.write_file(MARKER, MARKER_TEXT)?;
         }
         Ok(layout)
+    }
+
+    /// An empty layout, which is removed with the directory.
+    pub(crate) fn temporary() -> Result<(TempDir, Self), ArtifactError> {
+        let directory = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
+        let layout = Self::create(directory.path())?;
+        Ok((directory, layout))
     }
 
     /// A layout, or an empty place for one. Nothing is written.
@@ -115,7 +123,7 @@ impl Layout {
     /// # Errors
     /// When it is damaged.
     pub fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
-        Ok(self.artifacts()?.iter().filter_map(|(_, manifest)| manifest.version()?.parse().ok()).collect())
+        Ok(self.artifacts()?.iter().filter_map(|(_, manifest)| manifest.parsed_version()).collect())
     }
 
     /// Changes the index. Several processes may do this at the same time.

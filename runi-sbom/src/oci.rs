@@ -1,5 +1,6 @@
 //! The JSON documents of an OCI image, as in version 1.1 of the image specification.
 
+use runi_model::scalar::Version;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -135,13 +136,6 @@ pub(crate) struct Manifest {
     pub annotations: BTreeMap<String, String>,
 }
 
-impl Manifest {
-    /// The version of a workspace.
-    pub(crate) fn version(&self) -> Option<&str> {
-        self.annotations.get(VERSION).map(String::as_str)
-    }
-}
-
 /// The configuration of manifests that need none.
 pub(crate) const EMPTY_CONFIG: &[u8] = b"{}";
 
@@ -156,6 +150,15 @@ impl Manifest {
             subject: None,
             annotations: BTreeMap::new(),
         }
+    }
+
+    /// The version of a workspace.
+    pub(crate) fn version(&self) -> Option<&str> {
+        self.annotations.get(VERSION).map(String::as_str)
+    }
+
+    pub(crate) fn parsed_version(&self) -> Option<Version> {
+        self.version()?.parse().ok()
     }
 }
 

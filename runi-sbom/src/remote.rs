@@ -16,18 +16,17 @@ const ANY: &str = "*/*";
 
 pub(crate) struct Remote {
     pub(crate) connection: Connection,
-    host: String,
-    repository: String,
 }
 
 impl Remote {
     pub(crate) fn connect(host: &str, repository: &str) -> Result<Self, ArtifactError> {
-        Ok(Self { connection: Connection::open(host, repository)?, host: host.to_owned(), repository: repository.to_owned() })
+        Ok(Self { connection: Connection::open(host, repository)? })
     }
 
     /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests for the index, the artifact first.
     pub(crate) fn pull(&self, which: &Which, layout: &Layout) -> Result<Vec<Descriptor>, ArtifactError> {
-        let not_found = |what: &str| ArtifactError::NotFound(format!("`oci://{}/{}` has no artifact{what}", self.host, self.repository));
+        let Connection { host, repository, .. } = &self.connection;
+        let not_found = |what: &str| ArtifactError::NotFound(format!("`oci://{host}/{repository}` has no artifact{what}"));
         let reference = match which {
             Which::Newest => self.versions()?.into_iter().max().ok_or_else(|| not_found(""))?.to_string(),
             Which::Version(version) => version.clone(),

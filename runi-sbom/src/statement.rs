@@ -121,7 +121,7 @@ impl TestResults {
     #[must_use]
     pub fn statement(&self, artifact: &Artifact) -> Statement {
         let result = if self.failed_tests.is_empty() { Self::PASSED } else { "FAILED" };
-        let digest = artifact.layer_digest("workspace.tar").map(Digest::hex);
+        let digest = artifact.layer("workspace.tar").map(|layer| layer.digest.hex());
         let tested = json!([{ "name": "workspace.tar", "digest": { "sha256": digest } }]);
         let predicate = json!({
             "result": result,

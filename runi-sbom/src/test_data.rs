@@ -3,7 +3,7 @@
 //! Real data must stay out of artifacts. Only data that is committed counts as made for tests.
 
 use crate::contents::Commit;
-use runi_model::ir::{NodeKind, Pipeline, SourceNode};
+use runi_model::ir::{Pipeline, SourceNode};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -11,10 +11,7 @@ use std::path::Path;
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &SourceNode)> {
     let goldens = || pipeline.goldens.iter().filter(|golden| pipeline.synthetic_for(golden).is_none());
     let is_read = move |name: &String| goldens().any(|golden| golden.inputs.iter().all(|(view, _)| view != name));
-    pipeline.nodes.iter().filter_map(move |node| match &node.kind {
-        NodeKind::Source(source) if !source.previous && is_read(&node.name) => Some((&node.name, source)),
-        _ => None,
-    })
+    pipeline.sources().map(|(node, source)| (&node.name, source)).filter(move |(name, source)| !source.previous && is_read(name))
 }
 
 /// The paths of the committed files that the goldens of a pipeline read from its sources.

@@ -107,7 +107,7 @@ impl Reference {
         let artifact = Artifact::only(target, &new)?;
         artifact.check_contents()?;
         let is_new = target.update_index(|index| {
-            let known = target.artifacts_in(index)?.iter().filter_map(|(_, manifest)| manifest.version()?.parse::<Version>().ok()).max();
+            let known = target.artifacts_in(index)?.iter().filter_map(|(_, manifest)| manifest.parsed_version()).max();
             if let Some(known) = known.filter(|known| self.which == Which::Newest && artifact.parsed_version() < Some(*known)) {
                 let (found, name) = match artifact.parsed_version() {
                     Some(version) => (version.to_string(), format!("{self}:{version}")),
@@ -128,8 +128,7 @@ impl Artifact {
     /// # Errors
     /// When something is damaged, or there is no temporary directory.
     pub fn pack(&self) -> Result<Vec<u8>, ArtifactError> {
-        let temporary = tempfile::tempdir().map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
-        let layout = Layout::create(temporary.path())?;
+        let (_directory, layout) = Layout::temporary()?;
         self.copy_to(&layout)?;
         archive::write(&layout.files()?).map_err(|error| ArtifactError::damaged(layout.root().display(), error))
     }

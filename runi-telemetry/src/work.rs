@@ -181,8 +181,7 @@ impl Dataset {
 fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Vec<Dataset> {
     let (files, stages) = record.map_or((&[][..], &[][..]), |record| (&record.inputs, &record.stages));
     let mut inputs = Vec::new();
-    for node in &pipeline.nodes {
-        let NodeKind::Source(source) = &node.kind else { continue };
+    for (node, source) in pipeline.sources() {
         // An environment with a place of its own reads there what exists.
         let own = places.output(&source.location.path);
         let start = own.split(['*', '?', '$', '[', '{']).next().unwrap_or_default();

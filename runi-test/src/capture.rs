@@ -2,12 +2,13 @@
 
 use crate::golden::{Before, key_of};
 use crate::limits::{read_output, run_limited};
+use crate::pipelines;
 use crate::report::QuarantinedRow;
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, SecretOrigin};
-use runi_model::ir::{Format, Location, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, Route, SinkNode, WriteMode};
 use runi_model::record::RunRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -153,20 +154,8 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
     let invalid = pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid).map(|sink| sink.name.clone());
     let quarantines: BTreeSet<String> = invalid.chain([INVALID.to_owned()]).collect();
     pipeline.sinks.retain(|sink| sink.route != Route::Invalid);
-    pipeline.sinks.push(SinkNode {
-        name: INVALID.to_owned(),
-        input: NodeId(0),
-        route: Route::Invalid,
-        location: Location::new("", Format::Arrow),
-        mode: WriteMode::OVERWRITE,
-        partition: Vec::new(),
-        deletion_vectors: false,
-        time_travel: None,
-        metadata: false,
-        contract: None,
-        columns: Vec::new(),
-        origin: Origin::default(),
-    });
+    let quarantine = pipelines::sink(INVALID, NodeId(0), Location::new("", Format::Arrow), Vec::new());
+    pipeline.sinks.push(SinkNode { route: Route::Invalid, ..quarantine });
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
         let path = dir.path().join(format!("{number}.arrow"));

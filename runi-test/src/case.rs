@@ -1,13 +1,14 @@
 //! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
 
 use crate::capture::{CaptureError, Inputs, capture};
+use crate::pipelines::contract_of;
 use crate::properties::{self, Intent, Settings};
 use crate::report::Outcome;
 use crate::synth::SynthError;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::Examples;
 use runi_lang::check::ContractEntry;
-use runi_model::ir::{ContractBinding, GoldenNode, NodeKind, Pipeline};
+use runi_model::ir::{ContractBinding, GoldenNode, Pipeline};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -91,6 +92,5 @@ impl Case {
 
 /// The contracts of the sources, the steps and the sinks.
 fn bindings(pipeline: &Pipeline) -> impl Iterator<Item = &Arc<ContractBinding>> {
-    let nodes = pipeline.nodes.iter().map(|node| if let NodeKind::Source(source) = &node.kind { &source.contract } else { &node.contract });
-    nodes.chain(pipeline.sinks.iter().map(|sink| &sink.contract)).flatten()
+    pipeline.nodes.iter().filter_map(contract_of).chain(pipeline.sinks.iter().filter_map(|sink| sink.contract.as_ref()))
 }

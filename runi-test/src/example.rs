@@ -15,17 +15,15 @@ use runi_lang::ast::{
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
-use runi_model::ir::{ContractBinding, Csv, Format, GoldenMode, Location, Pipeline};
+use runi_model::ir::{ContractBinding, GoldenMode, Location, Pipeline};
 use runi_model::sql::SqlEngine;
+use runi_model::text::quoted;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The name of the contract for the rows of a step's example.
 const ROWS_CONTRACT: &str = "ExampleRows";
-
-/// Null in the CSV files that are written for examples. With an empty cell, a row of one null would be an empty line.
-const NULL: &str = "\\N";
 
 pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<Case, String> {
     let (mut names, mut sources) = (Vec::new(), Vec::new());
@@ -69,9 +67,8 @@ fn case_with_rows(pipeline: &Pipeline, example: &Examples, names: &[&str], sourc
     let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
     for (name, source) in names.iter().zip(sources) {
         let file = format!("{name}.csv");
-        std::fs::write(inputs.root.join(&file), source.table.to_csv(NULL)).map_err(|error| error.to_string())?;
-        let format = Format::Csv(Csv { nulls: vec![NULL.to_owned()], ..Csv::default() });
-        inputs.locations.insert((*name).to_owned(), Location::new(file, format));
+        std::fs::write(inputs.root.join(&file), source.table.to_input()).map_err(|error| error.to_string())?;
+        inputs.locations.insert((*name).to_owned(), Location::new(file, Table::input_format()));
     }
     Ok(Case { pipeline: pipeline.clone(), inputs, expected: Expected::Tables(example.clone()) })
 }
@@ -126,7 +123,7 @@ fn step_inputs(step: &StepDef, example: &Examples, lookup: &dyn Lookup) -> Resul
     }
     let mut names = example.input.iter().filter_map(|table| table.name.as_ref());
     if let Some(unknown) = names.find(|name| inputs.iter().all(|input| input.name != name.value)) {
-        let known = params.iter().map(|(param, _)| format!("`{}`", param.value)).collect::<Vec<_>>().join(", ");
+        let known = quoted(params.iter().map(|(param, _)| &param.value));
         return Err(format!("the step has no table parameter `{}`; it has {known}", unknown.value));
     }
     Ok((args, inputs))

@@ -11,7 +11,7 @@ use runi_lang::check::Lookup;
 use runi_lang::workspace::files::Stat;
 use runi_lang::workspace::{FileTree, Workspace, plugin};
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{GoldenNode, NodeKind, Pipeline, SyntheticNode};
+use runi_model::ir::{GoldenNode, Pipeline, SyntheticNode};
 use runi_model::name::MANIFEST;
 use serde_json::{Value, json};
 use std::cell::LazyCell;
@@ -155,14 +155,9 @@ fn without_positions(value: Value) -> Value {
 
 /// The paths that a golden reads.
 fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<Item = &'p str> {
-    let sources =
-        pipeline.nodes.iter().filter(move |_| pipeline.synthetic_for(golden).is_none()).filter_map(move |node| match &node.kind {
-            NodeKind::Source(source) if !source.previous && golden.inputs.iter().all(|(name, _)| *name != node.name) => {
-                Some(&source.location.path)
-            }
-            _ => None,
-        });
-    golden.files().chain(sources).map(String::as_str)
+    let is_read = move |name: &String| pipeline.synthetic_for(golden).is_none() && golden.inputs.iter().all(|(view, _)| view != name);
+    let sources = pipeline.sources().filter(move |(node, source)| !source.previous && is_read(&node.name));
+    golden.files().chain(sources.map(|(_, source)| &source.location.path)).map(String::as_str)
 }
 
 fn digest(tree: &dyn FileTree, start: String, of_file: impl Fn(&str, Stat) -> Option<String>) -> Option<blake3::Hash> {

@@ -19,7 +19,7 @@ use arrow::datatypes::SchemaRef;
 use output::{Output, output};
 use runi_engine::source::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
-use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, NodeKind, Pipeline, SinkNode};
+use runi_model::ir::{Compression, Csv, Format, GoldenMode, GoldenNode, Location, Pipeline, SinkNode};
 use runi_model::text::plural;
 use std::collections::HashSet;
 use std::path::Path;
@@ -31,10 +31,7 @@ const CORRECT: &str = "correct the file, or run `runi test --update`";
 pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, generated: Option<(Inputs, Rejected)>, root: &Path) -> Result<Case, String> {
     let (mut inputs, planned) = generated.unwrap_or_else(|| (Inputs::in_workspace(root), Rejected::new()));
     for (view, path) in &golden.inputs {
-        let declared = pipeline.nodes.iter().find(|node| node.name == *view).and_then(|node| match &node.kind {
-            NodeKind::Source(source) => Some(&source.location),
-            NodeKind::Rows(_) | NodeKind::Query(_) => None,
-        });
+        let declared = pipeline.sources().find(|(node, _)| node.name == *view).map(|(_, source)| &source.location);
         let mut input = location(path, declared)?;
         // People write inputs in an editor, and other goldens write them too.
         input.shape.encoding.take_if(|_| is_utf8(&root.join(path)));

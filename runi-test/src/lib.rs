@@ -15,6 +15,7 @@ mod limits;
 pub mod mutants;
 mod parallel;
 pub mod partition;
+mod pipelines;
 pub mod properties;
 pub mod report;
 pub mod runs;

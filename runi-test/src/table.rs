@@ -5,6 +5,7 @@ use arrow::datatypes::{DataType, Schema, SchemaRef};
 use runi_engine::json::{has_json, is_json};
 use runi_engine::source::plain;
 use runi_model::diagnostics::goldens::UNREADABLE;
+use runi_model::ir::{Csv, Format};
 use runi_model::text::plural;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
@@ -15,6 +16,9 @@ const FORMATS: &str = "a golden must be a .csv, .json or .jsonl file";
 
 /// The maximum size of a golden.
 const MAX_BYTES: usize = 16 << 20;
+
+/// Null in the CSV files that tests write for their sources. With an empty cell, a row of one null would be an empty line.
+const INPUT_NULL: &str = "\\N";
 
 /// `None` is null.
 pub type Row = Vec<Option<String>>;
@@ -163,8 +167,17 @@ impl Table {
         Ok((table, lines))
     }
 
+    /// The text of a file that a source reads with [`Self::input_format`].
+    pub(crate) fn to_input(&self) -> String {
+        self.to_csv(INPUT_NULL)
+    }
+
+    pub(crate) fn input_format() -> Format {
+        Format::Csv(Csv { nulls: vec![INPUT_NULL.to_owned()], ..Csv::default() })
+    }
+
     /// CSV with the text `null` for null. Cells with that text are quoted.
-    pub(crate) fn to_csv(&self, null: &str) -> String {
+    fn to_csv(&self, null: &str) -> String {
         let quote = |text: &str| {
             if text.is_empty() || text == null || text.contains([',', '"', '\n', '\r']) {
                 format!("\"{}\"", text.replace('"', "\"\""))

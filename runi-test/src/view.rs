@@ -2,6 +2,7 @@
 
 use crate::capture::CaptureError;
 use crate::limits::read_output;
+use crate::pipelines;
 use crate::table::Table;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::FileReader;
@@ -10,17 +11,12 @@ use runi_engine::error::EngineError;
 use runi_engine::run::{RunOptions, run};
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{
-    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, Route, SinkColumn, SinkNode, SourceNode,
-    WriteMode,
-};
-use runi_model::schema::Column;
+use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Pipeline, QueryNode};
 use runi_model::sql::{Bindings, quote_name};
 use runi_model::types::DataType;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
 
@@ -36,8 +32,7 @@ const READS_OUTPUT: &str = "reads an output";
 pub fn rows(pipeline: &Pipeline, node: &Node, limit: usize, options: &RunOptions) -> Result<Table, CaptureError> {
     let (_directory, path) = write(pipeline, node, Some(limit), options)?;
     let (schema, batches) = read_output(&path)?;
-    Table::from_batches(&schema, &batches)
-        .map_err(|message| EngineError::Engine { context: "cannot show the rows".to_owned(), message }.into())
+    Table::from_batches(&schema, &batches).map_err(|message| EngineError::engine("cannot show the rows")(message).into())
 }
 
 /// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader can map it into memory.
@@ -95,11 +90,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
     for field in contract.fields.iter_mut().filter(|field| sensitive.contains(&field.name)) {
         field.sensitivity.pii = Some("other".to_owned());
     }
-    let schema = contract.schema();
-    let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
-    let source = SourceNode { location: sink.location.clone(), contract, only_new: false, since: None, previous: false };
-    let (name, kind, origin) = (sink.name.clone(), NodeKind::Source(source), sink.origin.clone());
-    let nodes = vec![Node { id: NodeId(0), name, schema, kind, contract: None, sensitive, origin }];
+    let nodes = vec![Node { sensitive, ..pipelines::source(&sink.name, sink.location.clone(), contract, sink.origin.clone()) }];
     let labels = vec![READS_OUTPUT.to_owned()];
     Some(Pipeline { nodes, labels, ..Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone()) })
 }
@@ -139,8 +130,7 @@ pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: Opt
     let columns: Vec<String> = node.schema.names().map(column).collect();
     let mut schema = node.schema.clone();
     schema.columns.iter_mut().filter(|column| is_hidden(&column.name)).for_each(|column| column.ty = DataType::String);
-    let written = |Column { name, ty, .. }| SinkColumn { name, ty, nullable: true, mask: None, category: None };
-    let written: Vec<SinkColumn> = schema.columns.iter().cloned().map(written).collect();
+    let written = pipelines::sink_columns(&schema);
     let last = NodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
     let limit = limit.map(|limit| format!(" limit {limit}")).unwrap_or_default();
     let query = QueryNode {
@@ -153,20 +143,7 @@ pub fn masked(pipeline: &Pipeline, mut nodes: Vec<Node>, node: &Node, limit: Opt
         min_group: None,
     };
     nodes.push(Node { id: last, name: "shown".to_owned(), schema, kind: NodeKind::Query(query), contract: None, ..node.clone() });
-    let sink = SinkNode {
-        name: "rows".to_owned(),
-        input: last,
-        route: Route::All,
-        location,
-        mode: WriteMode::OVERWRITE,
-        partition: Vec::new(),
-        deletion_vectors: false,
-        time_travel: None,
-        metadata: false,
-        contract: None,
-        columns: written,
-        origin: Origin::default(),
-    };
+    let sink = pipelines::sink("rows", last, location, written);
     Pipeline {
         nodes,
         sinks: vec![sink],

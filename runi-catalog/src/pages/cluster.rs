@@ -1,6 +1,6 @@
 //! The pages that only a cluster has.
 
-use super::parts::{count, sentence, table, text, with_query};
+use super::parts::{badge, count, sentence, table, text, with_query};
 use super::{Name, Site};
 use maud::{Markup, html};
 use runi_api::v1::{Agent, Member, Resources, Status};
@@ -50,7 +50,6 @@ pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
 
 #[must_use]
 pub fn machines(site: &Site<'_>, status: &Status) -> String {
-    let badge = |(class, label): (&str, &str)| html! { span.badge.(class) { (label) } };
     let member = |member: &Member| {
         let state = match member {
             Member { connected: false, .. } => ("failed", "Does not answer"),

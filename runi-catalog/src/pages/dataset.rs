@@ -2,7 +2,7 @@
 
 use super::datasets::contract;
 use super::lineage::{self, Label};
-use super::parts::{ago, facts, health, sentence, table, text, timestamp};
+use super::parts::{ago, badge, facts, sentence, table, text, timestamp};
 use super::runs::{broken_rules, checks, run_table};
 use super::{Name, Row, Site};
 use crate::catalog::{Catalog, Column, ColumnAt, Dataset};
@@ -46,7 +46,7 @@ pub fn dataset(site: &Site<'_>, row: Row<'_>, at: usize, history: &History, heal
     };
     let content = html! {
         p.verdict.(status.names().0) {
-            (health(status)) " " (sentence(&reason))
+            (badge(status.names())) " " (sentence(&reason))
             @if status == Health::Input { "No scenario of this workspace writes it." }
             @if let Some(last) = outcome.shown_run() { br; a href=(Name::Run(&last.id).file()) { "See the last run" } }
         }

@@ -1,6 +1,6 @@
 //! The first page: all datasets, with the worst ones first.
 
-use super::parts::{ago, health, sentence, table, text, with_query};
+use super::parts::{ago, badge, sentence, table, text, with_query};
 use super::{Name, Site, parameter};
 use crate::catalog::{Catalog, Dataset};
 use crate::health::{Health, Outcome};
@@ -67,7 +67,7 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
                 a href=(Name::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.place) }
                 @if site.viewer.is_some() { small { (dataset.herd) " · " (catalog.environment) } }
             },
-            html! { (health(*status)) @if !reason.is_empty() { small { (sentence(reason)) } } },
+            html! { (badge(status.names())) @if !reason.is_empty() { small { (sentence(reason)) } } },
             outcome.published.map(|published| ago(site, published)).unwrap_or_default(),
             contract(dataset),
             text(dataset.owner()),

@@ -1,7 +1,6 @@
 //! What several pages have.
 
 use super::Site;
-use crate::health::Health;
 use chrono::{DateTime, SecondsFormat};
 use maud::{Markup, html};
 use prost_types::Timestamp;
@@ -38,21 +37,19 @@ pub(super) fn ago(site: &Site<'_>, at: SystemTime) -> Markup {
 }
 
 /// The word says it, too, so nobody has to tell colours apart.
-pub(super) fn health(health: Health) -> Markup {
-    let (class, label) = health.names();
+pub(super) fn badge((class, label): (&str, &str)) -> Markup {
     html! { span.badge.(class) { (label) } }
 }
 
 pub(super) fn state(state: State) -> Markup {
-    let (class, label) = match state {
+    badge(match state {
         State::Succeeded => ("good", "Succeeded"),
         State::Failed => ("failed", "Failed"),
         State::Skipped => ("stale", "Skipped"),
         State::Cancelled => ("empty", "Cancelled"),
         State::Running => ("input", "Running"),
         State::Waiting | State::Unspecified => ("empty", "Waiting"),
-    };
-    html! { span.badge.(class) { (label) } }
+    })
 }
 
 /// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in which the cells have labels.

@@ -4,7 +4,7 @@ use super::cells::largest_decimal;
 use super::{DELETED, Lowering, Statement};
 use crate::Expressed;
 use crate::quote::{self, item, name};
-use crate::translate::{is_nested, literal};
+use crate::translate::{is_nested, is_time, literal};
 use runi_model::contract::Mask;
 use runi_model::ir::{SinkColumn, SinkNode};
 use runi_model::types::DataType;
@@ -73,7 +73,6 @@ impl Lowering<'_> {
     /// A mask without a key; `None` if it cannot be expressed.
     fn mask(&self, value: &str, ty: &DataType, mask: &Mask) -> Option<String> {
         let typed = |sql: &str| Some(format!("cast({sql} as {})", self.dialect.type_name(ty).ok()?));
-        let is_time = matches!(ty, DataType::Date | DataType::Timestamp { .. });
         match mask {
             Mask::Null => typed("null"),
             Mask::Redact if matches!(ty, DataType::Struct(_)) => typed("null"),
@@ -83,7 +82,7 @@ impl Lowering<'_> {
                     DataType::Time => "00:00:00",
                     _ if ty.is_textual() => "***",
                     _ if is_nested(ty) => "[]",
-                    _ if is_time => "1970-01-01",
+                    _ if is_time(ty) => "1970-01-01",
                     _ => "0",
                 };
                 Some(format!("case when {value} is not null then {} end", literal(self.dialect, Some(zero), ty).ok()?))
@@ -91,7 +90,7 @@ impl Lowering<'_> {
             Mask::Partial { keep } => Some(format!(
                 "case when length({value}) <= {keep} then repeat('*', length({value})) else repeat('*', length({value}) - {keep}) || right({value}, {keep}) end"
             )),
-            Mask::Generalise { to } if is_time => typed(&format!("date_trunc({}, {value})", quote::text(to))),
+            Mask::Generalise { to } if is_time(ty) => typed(&format!("date_trunc({}, {value})", quote::text(to))),
             Mask::Generalise { to } => {
                 let (lowest, scale) = match ty {
                     DataType::Decimal { precision, scale } => (format!("-{}", largest_decimal(*precision, *scale)), *scale),

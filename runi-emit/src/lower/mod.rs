@@ -13,14 +13,13 @@ mod steps;
 mod verdicts;
 
 use crate::dialect::{Dialect, ROW, second_digits};
+use crate::gaps::Gaps;
 use crate::quote::{self, indented, item, name};
 use crate::translate::{Scope, Seen};
 use crate::{Expressed, Gap};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::OnFail;
-use runi_model::diagnostic::Code;
-use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT};
-use runi_model::ir::{NodeId, NodeKind, Origin, Pipeline, WriteMode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, WriteMode};
 use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
@@ -42,7 +41,6 @@ pub(crate) struct Scenario {
     pub(crate) is_sensitive: bool,
     /// The environment variable with the key for masks.
     pub(crate) key_variable: Option<String>,
-    pub(crate) gaps: Vec<Gap>,
 }
 
 /// Names are quoted, and include their schema if they have one.
@@ -153,8 +151,7 @@ struct Lowering<'a> {
     selected: &'a [Pipeline],
     dialect: &'a dyn Dialect,
     out: Scenario,
-    /// The code and the place for a refusal of the part that is being lowered.
-    blame: (&'static Code, &'a Origin),
+    gaps: Gaps<'a>,
     nodes: BTreeMap<NodeId, Rows>,
     /// For each source, the table with its records, and the SQL that shows one in the quarantine.
     records: BTreeMap<NodeId, (String, String)>,
@@ -162,28 +159,20 @@ struct Lowering<'a> {
     quarantine: Vec<String>,
 }
 
-pub(crate) fn lower(pipeline: &Pipeline, selected: &[Pipeline], dialect: &dyn Dialect) -> Result<Scenario, Gap> {
-    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
+pub(crate) fn lower(pipeline: &Pipeline, selected: &[Pipeline], dialect: &dyn Dialect) -> Result<(Scenario, Vec<Gap>), Gap> {
     let out = Scenario {
-        title: format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line),
+        title: crate::title(pipeline),
         schema: name(&format!("{OWN}{}", pipeline.slug)),
         statements: Vec::new(),
         is_sensitive: pipeline.nodes.iter().any(|node| !node.sensitive.is_empty())
             || pipeline.sinks.iter().flat_map(|sink| &sink.columns).any(|column| column.mask.is_some()),
         key_variable: None,
-        gaps: Vec::new(),
     };
-    let blame = (&INEXPRESSIBLE, &pipeline.origin);
+    let gaps = Gaps::new("script", &pipeline.origin);
     let mut lowering =
-        Lowering { pipeline, selected, dialect, out, blame, nodes: BTreeMap::new(), records: BTreeMap::new(), quarantine: Vec::new() };
-    match lowering.pipeline() {
-        Ok(()) => Ok(lowering.out),
-        Err(what) => {
-            let (code, origin) = lowering.blame;
-            let message = format!("`{}` is not emitted, because the script cannot express {what}", pipeline.scenario);
-            Err(Gap { code, origin: origin.clone(), message })
-        }
-    }
+        Lowering { pipeline, selected, dialect, out, gaps, nodes: BTreeMap::new(), records: BTreeMap::new(), quarantine: Vec::new() };
+    let lowered = lowering.pipeline();
+    Ok((lowering.out, lowering.gaps.finish(pipeline, lowered)?))
 }
 
 /// The table for the files or the table at a path.
@@ -191,12 +180,12 @@ fn table_at(path: &str) -> String {
     format!("{TABLES}.{}", name(path.trim_start_matches("./").trim_end_matches('/')))
 }
 
-impl<'a> Lowering<'a> {
+impl Lowering<'_> {
     fn pipeline(&mut self) -> Expressed<()> {
         let pipeline = self.pipeline;
         self.sources()?;
         for node in &pipeline.nodes {
-            self.at(&node.origin);
+            self.gaps.at(&node.origin);
             match &node.kind {
                 NodeKind::Source(_) => {}
                 NodeKind::Rows(_) | NodeKind::Query(_) => self.step(node)?,
@@ -212,31 +201,8 @@ impl<'a> Lowering<'a> {
         self.out.statements.extend(self.records.values().map(|(table, _)| Statement::Native(format!("drop table {table};"))));
         self.comment("The outputs");
         self.out.statements.extend(outputs.into_iter().map(Statement::Output));
-        let around = [
-            (pipeline.schedule.is_some(), "`@schedule`"),
-            (pipeline.retry.is_some(), "`@retry`"),
-            (pipeline.timeout.is_some(), "`@timeout`"),
-            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
-        ];
-        self.at(&pipeline.origin);
-        around.into_iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(what));
-        for alert in &pipeline.alerts {
-            self.at(&alert.origin);
-            self.left_out("`@alert`");
-        }
+        self.gaps.of_run(pipeline, &[]);
         Ok(())
-    }
-
-    fn at(&mut self, origin: &'a Origin) {
-        self.blame = (&INEXPRESSIBLE, origin);
-    }
-
-    fn warn(&mut self, code: &'static Code, message: String) {
-        self.out.gaps.push(Gap { code, origin: self.blame.1.clone(), message });
-    }
-
-    fn left_out(&mut self, what: &str) {
-        self.warn(&LEFT_OUT, format!("the script leaves out {what}"));
     }
 
     fn comment(&mut self, text: impl Into<String>) {

@@ -1,15 +1,13 @@
 //! Sinks: the checks of `Then` lines, routes, casts, contracts and masks, in this order.
 
 use super::rules::Checks;
-use super::steps::conditions;
 use super::{DELETED, Layers, Lowering, Output, OutputColumn, Rows, table_at};
-use crate::Expressed;
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{Scope, Seen, cast, is_float};
+use crate::{Expressed, conditions};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
-use runi_model::diagnostics::emit::MASK;
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
 use runi_model::schema::{Column, Schema};
 
@@ -25,7 +23,7 @@ impl<'a> Lowering<'a> {
         let mut rows = self.node(node.id)?;
         let checks: Vec<_> = pipeline.checks.iter().filter(|check| check.input == node.id).collect();
         if let Some(first) = checks.first() {
-            self.at(&first.origin);
+            self.gaps.at(&first.origin);
             let stage = format!("{}:checks", node.name);
             self.comment(format!("The checks of {}", node.name));
             let step = conditions(checks.iter().map(|check| check.condition.clone()).collect(), OnFail::Quarantine, &pipeline.variables);
@@ -35,13 +33,13 @@ impl<'a> Lowering<'a> {
         let mut arms = String::new();
         for (index, sink) in sinks().enumerate() {
             if let Route::When(sql) = &sink.route {
-                self.at(&sink.origin);
+                self.gaps.at(&sink.origin);
                 arms += &format!("when {} then {index} ", self.condition(sql, &rows.schema)?);
             }
         }
         let mut outputs = Vec::new();
         for (index, sink) in sinks().enumerate() {
-            self.at(&sink.origin);
+            self.gaps.at(&sink.origin);
             let filter = match sink.route {
                 Route::When(_) => format!("\nwhere case {arms}end = {index}"),
                 Route::Otherwise if !arms.is_empty() => format!("\nwhere case {arms}end is null"),
@@ -109,10 +107,10 @@ impl<'a> Lowering<'a> {
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
         }
         let rows = self.gate(&stage, checks.query(layers, columns, rows.source.is_some()), &checks.rules, rows, &record, &[DELETED]);
-        self.blame = (&MASK, &sink.origin);
+        self.gaps.at_mask(&sink.origin);
         let order = rows.source.map(|_| format!("\norder by {}", name(ROW))).unwrap_or_default();
         let masked = self.masked(sink, &rows.name)? + &order;
-        self.at(&sink.origin);
+        self.gaps.at(&sink.origin);
         let (table, columns) = (table_at(&sink.location.path), self.output_columns(sink)?);
         Ok(Output { table, columns, rows: self.view(&stage, masked), mode: sink.mode.clone() })
     }
@@ -120,7 +118,7 @@ impl<'a> Lowering<'a> {
     /// Lists the settings of a sink that a table does not have.
     fn settings(&mut self, sink: &'a SinkNode) -> Expressed<()> {
         if sink.location.encryption_key().is_some() {
-            self.blame = (&MASK, &sink.origin);
+            self.gaps.at_mask(&sink.origin);
             return Err("`encryption_key=`".to_owned());
         }
         let table = table_at(&sink.location.path);
@@ -128,12 +126,11 @@ impl<'a> Lowering<'a> {
         if !self.dialect.tells_case_apart() && others.any(|other| other != table && other.eq_ignore_ascii_case(&table)) {
             return Err("paths of sinks that differ only in their case".to_owned());
         }
-        let left_out = [
+        self.gaps.left_out_if(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),
             (sink.mode == WriteMode::Append, "the protection of `mode=append`: if it runs twice, it adds the rows twice"),
-        ];
-        left_out.into_iter().filter(|(applies, _)| *applies).for_each(|(_, what)| self.left_out(what));
+        ]);
         Ok(())
     }
 
@@ -156,7 +153,7 @@ impl<'a> Lowering<'a> {
         );
         let mut targets = Vec::new();
         for sink in pipeline.sinks.iter().filter(|sink| sink.route == Route::Invalid) {
-            self.at(&sink.origin);
+            self.gaps.at(&sink.origin);
             self.settings(sink)?;
             if !sink.mode.key().is_empty() {
                 return Err("a quarantine with this `mode=`".to_owned());

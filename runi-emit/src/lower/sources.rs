@@ -6,7 +6,7 @@ use super::{Layers, Lowering, OWN, Rows, Statement, has_nanoseconds, table_at};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
-use crate::{Expressed, check_source};
+use crate::{Expressed, check_source, refuse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
@@ -42,13 +42,13 @@ impl<'a> Lowering<'a> {
     pub(super) fn sources(&mut self) -> Expressed<()> {
         let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
-            self.at(&first.origin);
+            self.gaps.at(&first.origin);
             let is_ready = |(_, source): &(&Node, &SourceNode)| {
                 let references = source.contract.iter().flat_map(|binding| &binding.contract.references);
                 references.filter_map(|reference| self.source_with(&reference.contract)).all(|other| self.nodes.contains_key(&other.id))
             };
             let (node, source) = open.remove(open.iter().position(is_ready).ok_or("`@references` of a source to itself")?);
-            self.at(&node.origin);
+            self.gaps.at(&node.origin);
             self.source(node, source)?;
         }
         Ok(())
@@ -56,14 +56,13 @@ impl<'a> Lowering<'a> {
 
     fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
         check_source(self.pipeline, source)?;
-        let refused = [
+        refuse(&[
             (source.location.is_shaped(), "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`"),
             (
                 node.schema.columns.is_empty() || node.schema.columns.iter().any(|column| has_nanoseconds(&column.ty)),
                 "the columns of this source",
             ),
-        ];
-        refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what))?;
+        ])?;
         self.check_columns(&node.schema)?;
         self.comment(format!("Source {}: {}", node.name, source.location.path));
         let table = self.qualified(&format!("{}:raw", node.name));
@@ -126,12 +125,7 @@ impl<'a> Lowering<'a> {
         let rows = Rows { name: node.name.clone(), schema: node.schema.clone(), source: Some(node.id) };
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             self.contract(&mut checks, contract, &rows, &present)?;
-            if contract.freshness.is_some() {
-                self.left_out(&format!("`@freshness` of `{}`", contract.name));
-            }
-            if contract.drift != runi_model::contract::DriftPolicy::default() {
-                self.left_out(&format!("`@drift` of `{}`", contract.name));
-            }
+            self.gaps.of_source(contract);
         }
         let rows = self.gate(&node.name, checks.query(layers, rows.columns(), true), &checks.rules, rows, "null", &[]);
         self.nodes.insert(node.id, rows);
@@ -176,7 +170,7 @@ impl<'a> Lowering<'a> {
             let columns =
                 node.schema.columns.iter().map(|column| Ok(format!("{} {}", name(&column.name), self.dialect.type_name(&column.ty)?)));
             let columns = columns.collect::<Expressed<Vec<_>>>()?.join(", ");
-            self.warn(&TABLE_TO_FILL, format!("load `{}` into this table first: create table {stored} ({columns})", location.path));
+            self.gaps.warn(&TABLE_TO_FILL, format!("load `{}` into this table first: create table {stored} ({columns})", location.path));
         }
         let query = format!("select row_number() over () as {}, {}\nfrom {stored}", name(ROW), quote::names(node.schema.names()));
         self.out.statements.push(Statement::Table { name: table.to_owned(), query });

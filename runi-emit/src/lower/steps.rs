@@ -2,15 +2,14 @@
 
 use super::rules::Checks;
 use super::{Layers, Lowering, Rows, Value};
-use crate::Expressed;
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{Scope, Seen, bare};
+use crate::{Expressed, conditions};
 use runi_engine::sql::resolved::{resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
-use runi_model::ir::{Condition, Node, NodeId, NodeKind, QueryNode, RowAction, RowsNode};
+use runi_model::ir::{Node, NodeKind, QueryNode, RowAction, RowsNode};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 
 /// Whether the guards have chosen the row, and no expression has failed for it.
@@ -219,9 +218,4 @@ impl Lowering<'_> {
         state.set(&items, false);
         Ok(())
     }
-}
-
-/// A step that only checks conditions.
-pub(super) fn conditions(then: Vec<Condition>, on_fail: OnFail, bindings: &Bindings) -> RowsNode {
-    RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail }
 }

@@ -30,7 +30,7 @@ impl Lowering<'_> {
             }
         }
         for assert in &pipeline.asserts {
-            self.at(&assert.origin);
+            self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
             let counts: Vec<String> = counts.iter().map(|(function, view)| self.count(function, view)).collect();
             let condition = Scope::new(self.dialect, &counts, &Seen::default()).scalar(&condition)?;

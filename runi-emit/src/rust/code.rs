@@ -125,8 +125,7 @@ impl Names {
             name = format!("the_{name}");
         }
         let name = name.trim_end_matches('_');
-        let numbered = (2..).map(|number| format!("{name}_{number}"));
-        std::iter::once(name.to_owned()).chain(numbered).find(|name| self.0.insert(name.clone())).unwrap_or_default()
+        crate::numbered(name).find(|name| self.0.insert(name.clone())).unwrap_or_default()
     }
 }
 

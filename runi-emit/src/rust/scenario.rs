@@ -4,13 +4,12 @@ use super::code::{self, Code, comment, text, texts};
 use super::contracts::{Contracts, policy};
 use super::sinks::format;
 use super::sql::{self, expression};
+use crate::gaps::Gaps;
 use crate::quote::one_line;
 use crate::{Expressed, Gap, check_source};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
-use runi_model::contract::{DriftPolicy, OnFail};
-use runi_model::diagnostic::Code as Diagnostic;
-use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT};
-use runi_model::ir::{Condition, Node, NodeId, NodeKind, Origin, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
+use runi_model::contract::OnFail;
+use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
@@ -35,30 +34,24 @@ pub(super) struct Writer<'a> {
     pub(super) contracts: &'a mut Contracts,
     pub(super) body: String,
     pub(super) key_variable: Option<String>,
-    /// The code and the place for a refusal of the part that is being written.
-    pub(super) blame: (&'static Diagnostic, &'a Origin),
+    pub(super) gaps: Gaps<'a>,
     views: BTreeMap<NodeId, View>,
-    gaps: Vec<Gap>,
 }
 
 pub(super) fn write(pipeline: &Pipeline, contracts: &mut Contracts) -> Result<(Module, Vec<Gap>), Gap> {
-    let blame = (&INEXPRESSIBLE, &pipeline.origin);
-    let mut writer =
-        Writer { pipeline, contracts, body: String::new(), key_variable: None, blame, views: BTreeMap::new(), gaps: Vec::new() };
-    if let Err(what) = writer.pipeline() {
-        let message = format!("`{}` is not emitted, because the crate cannot express {what}", pipeline.scenario);
-        return Err(Gap { code: writer.blame.0, origin: writer.blame.1.clone(), message });
-    }
-    let during = pipeline.during.as_ref().map(|interval| format!(", for {interval}")).unwrap_or_default();
-    let title = one_line(&format!("Scenario: {}{during} ({}:{})", pipeline.scenario, pipeline.origin.path, pipeline.origin.line));
+    let gaps = Gaps::new("crate", &pipeline.origin);
+    let mut writer = Writer { pipeline, contracts, body: String::new(), key_variable: None, gaps, views: BTreeMap::new() };
+    let written = writer.pipeline();
+    let gaps = writer.gaps.finish(pipeline, written)?;
+    let title = one_line(&crate::title(pipeline));
     let text = format!(
         "//! {title}\n\nuse crate::contracts;\nuse support::*;\n\npub fn run(run: &mut Run) -> Result<()> {{\n{}    Ok(())\n}}\n",
         writer.body
     );
-    Ok((Module { slug: pipeline.slug.clone(), text, key_variable: writer.key_variable }, writer.gaps))
+    Ok((Module { slug: pipeline.slug.clone(), text, key_variable: writer.key_variable }, gaps))
 }
 
-impl<'a> Writer<'a> {
+impl Writer<'_> {
     fn pipeline(&mut self) -> Expressed<()> {
         let pipeline = self.pipeline;
         self.call("run.title", vec![text(&pipeline.scenario)]);
@@ -67,7 +60,7 @@ impl<'a> Writer<'a> {
         }
         self.sources()?;
         for node in &pipeline.nodes {
-            self.at(&node.origin);
+            self.gaps.at(&node.origin);
             let view = match &node.kind {
                 NodeKind::Source(_) => continue,
                 NodeKind::Rows(step) => {
@@ -81,28 +74,8 @@ impl<'a> Writer<'a> {
         }
         self.sinks()?;
         self.verdicts()?;
-        let around = [
-            (pipeline.schedule.is_some(), "`@schedule`"),
-            (pipeline.retry.is_some(), "`@retry`"),
-            (pipeline.timeout.is_some(), "`@timeout`"),
-            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
-            (pipeline.during.is_some(), "the other intervals of `@interval`"),
-        ];
-        self.at(&pipeline.origin);
-        around.into_iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(what));
-        for alert in &pipeline.alerts {
-            self.at(&alert.origin);
-            self.left_out("`@alert`");
-        }
+        self.gaps.of_run(pipeline, &[(pipeline.during.is_some(), "the other intervals of `@interval`")]);
         Ok(())
-    }
-
-    pub(super) fn at(&mut self, origin: &'a Origin) {
-        self.blame = (&INEXPRESSIBLE, origin);
-    }
-
-    pub(super) fn left_out(&mut self, what: &str) {
-        self.gaps.push(Gap { code: &LEFT_OUT, origin: self.blame.1.clone(), message: format!("the crate leaves out {what}") });
     }
 
     pub(super) fn call(&mut self, function: &str, arguments: Vec<Code>) {
@@ -140,14 +113,14 @@ impl<'a> Writer<'a> {
     fn sources(&mut self) -> Expressed<()> {
         let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
-            self.at(&first.origin);
+            self.gaps.at(&first.origin);
             let is_open = |name: &str| open.iter().flat_map(|(_, source)| &source.contract).any(|binding| binding.contract.name == name);
             let is_ready = |(_, source): &(&Node, &SourceNode)| {
                 !source.contract.iter().flat_map(|binding| &binding.contract.references).any(|reference| is_open(&reference.contract))
             };
             let ready = open.iter().position(is_ready).ok_or("`@references` of a source to itself")?;
             let (node, source) = open.remove(ready);
-            self.at(&node.origin);
+            self.gaps.at(&node.origin);
             self.source(node, source)?;
         }
         Ok(())
@@ -170,9 +143,8 @@ impl<'a> Writer<'a> {
             None => self.contracts.columns(&node.name, &node.schema)?,
         };
         self.attempt("run.read", vec!["&source".into(), format!("&{function}").into()]);
-        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
-            let around = [(contract.freshness.is_some(), "freshness"), (contract.drift != DriftPolicy::default(), "drift")];
-            around.iter().filter(|(is_set, _)| *is_set).for_each(|(_, what)| self.left_out(&format!("`@{what}` of `{}`", contract.name)));
+        if let Some(binding) = &source.contract {
+            self.gaps.of_source(&binding.contract);
         }
         self.views.insert(node.id, View { name: node.name.clone(), schema: node.schema.clone() });
         Ok(())
@@ -210,8 +182,7 @@ impl<'a> Writer<'a> {
         on_fail: OnFail,
         bindings: &Bindings,
     ) -> Expressed<View> {
-        let step =
-            RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail };
+        let step = crate::conditions(then, on_fail, bindings);
         if step.then.is_empty() { Ok(view) } else { self.rows(stage.to_owned(), &view, &step) }
     }
 
@@ -296,7 +267,7 @@ impl<'a> Writer<'a> {
             }
         }
         for assert in &pipeline.asserts {
-            self.at(&assert.origin);
+            self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
             let count = |(function, view): &(String, String)| {
                 let node = pipeline.nodes.iter().find(|node| node.name == *view).ok_or_else(|| format!("the view `{view}`"))?;

@@ -3,9 +3,8 @@
 use super::code::{self, Code, text, texts};
 use super::scenario::{View, Writer};
 use super::sql::expression;
-use crate::Expressed;
+use crate::{Expressed, refuse};
 use runi_model::contract::{Mask, OnFail};
-use runi_model::diagnostics::emit::MASK;
 use runi_model::ir::{Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
 use runi_model::types::DataType;
 
@@ -49,7 +48,7 @@ impl<'a> Writer<'a> {
         for node in &pipeline.nodes {
             let checks: Vec<_> = pipeline.checks.iter().filter(|check| check.input == node.id).collect();
             if let Some(first) = checks.first() {
-                self.at(&first.origin);
+                self.gaps.at(&first.origin);
                 self.section(&format!("The checks of {}", node.name));
             }
             let conditions = checks.iter().map(|check| check.condition.clone()).collect();
@@ -60,7 +59,7 @@ impl<'a> Writer<'a> {
             for sink in sinks {
                 let mut calls = self.route(sink, &view)?;
                 calls.extend(self.columns(sink, node)?);
-                self.blame = (&MASK, &sink.origin);
+                self.gaps.at_mask(&sink.origin);
                 for (column, mask) in sink.columns.iter().filter_map(|column| Some((column, column.mask.as_ref()?))) {
                     calls.push(Code::call("sink.mask", vec![text(&column.name), self.mask(column, mask)?]));
                 }
@@ -76,7 +75,7 @@ impl<'a> Writer<'a> {
     }
 
     fn route(&mut self, sink: &'a SinkNode, view: &View) -> Expressed<Vec<Code>> {
-        self.at(&sink.origin);
+        self.gaps.at(&sink.origin);
         let condition = |method: &str, sql: &str| {
             Ok::<_, String>(Code::call(method, vec![text(&expression(sql, &view.schema, &self.pipeline.variables, None)?.0)]))
         };
@@ -131,25 +130,24 @@ impl<'a> Writer<'a> {
 
     /// Defines the variable `sink`, with the settings of its place and these calls.
     fn sink(&mut self, sink: &'a SinkNode, mut calls: Vec<Code>) -> Expressed<()> {
-        self.at(&sink.origin);
+        self.gaps.at(&sink.origin);
         if sink.location.encryption_key().is_some() {
-            self.blame.0 = &MASK;
+            self.gaps.at_mask(&sink.origin);
         }
         self.section(&format!("Sink {}", sink.name));
         let format = format(&sink.location, &mut self.body)?;
         let is_table = sink.location.format == Format::Delta;
-        let refused = [
+        refuse(&[
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
             (sink.time_travel.is_some(), "`time_travel=`"),
             (!is_table && !sink.partition.is_empty(), "`partition=` for files"),
             (!is_table && sink.mode.keeps_rows(), "this `mode=` for files"),
             (sink.route == Route::Invalid && !sink.mode.key().is_empty(), "a quarantine with this `mode=`"),
-        ];
-        refused.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, what)| Err(what))?;
+        ])?;
         let mode = match &sink.mode {
             WriteMode::Append => {
-                self.left_out("the protection of `mode=append`: if it runs twice, it adds the rows twice");
+                self.gaps.left_out("the protection of `mode=append`: if it runs twice, it adds the rows twice");
                 Some("Mode::Append".into())
             }
             WriteMode::Replace { by, .. } if by.is_empty() => None,

@@ -55,6 +55,35 @@ pub(crate) fn is_float(ty: &DataType) -> bool {
     matches!(ty, DataType::Float32 | DataType::Float64)
 }
 
+pub(crate) fn is_time(ty: &DataType) -> bool {
+    matches!(ty, DataType::Date | DataType::Timestamp { .. })
+}
+
+/// A `case`, with the SQL that `scalar` writes for each of its parts.
+pub(crate) fn case(
+    arms: &[(Scalar, Scalar)],
+    otherwise: Option<&Scalar>,
+    scalar: impl Fn(&Scalar) -> Expressed<String>,
+) -> Expressed<String> {
+    let mut sql = "case".to_owned();
+    for (when, then) in arms {
+        sql += &format!(" when {} then {}", bare(&scalar(when)?), bare(&scalar(then)?));
+    }
+    if let Some(otherwise) = otherwise {
+        sql += &format!(" else {}", bare(&scalar(otherwise)?));
+    }
+    Ok(sql + " end")
+}
+
+/// Joins parts with `and` or `or`. Runi does not evaluate a part in rows where an earlier one decides. Others only promise that for `case`.
+pub(crate) fn chain(parts: &[&Scalar], op: &str, scalar: impl Fn(&Scalar) -> Expressed<String>) -> Expressed<String> {
+    let texts = parts.iter().copied().map(scalar).collect::<Expressed<Vec<_>>>()?;
+    let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
+    let guards = texts.iter().take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
+    let arms: String = guards.map(|sql| format!(" when {sql} is {decides} then {decides}")).collect();
+    Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
+}
+
 pub(crate) fn constant(scalar: &Scalar) -> Option<&str> {
     if let ScalarKind::Literal(text) = &scalar.kind { text.as_deref() } else { None }
 }
@@ -102,19 +131,10 @@ impl<'a> Scope<'a> {
             ScalarKind::Literal(text) => literal(self.dialect, text.as_deref(), ty)?,
             ScalarKind::Cast(value) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
             ScalarKind::TryCast(value) => casts::try_cast(self.dialect, &self.value(value)?, &value.ty, ty)?,
-            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => self.chain(scalar, op)?,
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => chain(&parts(scalar, op), op, |part| self.scalar(part))?,
             ScalarKind::Binary(left, op, right) => self.binary(left, op, right, ty)?,
             ScalarKind::Call(name, args) => self.call(name, args, ty)?,
-            ScalarKind::Case(arms, otherwise) => {
-                let mut sql = "case".to_owned();
-                for (when, then) in arms {
-                    sql += &format!(" when {} then {}", bare(&self.scalar(when)?), bare(&self.scalar(then)?));
-                }
-                if let Some(otherwise) = otherwise {
-                    sql += &format!(" else {}", bare(&self.scalar(otherwise)?));
-                }
-                sql + " end"
-            }
+            ScalarKind::Case(arms, otherwise) => case(arms, otherwise.as_deref(), |part| self.scalar(part))?,
             ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
             ScalarKind::Exists(query) => format!("(exists {})", self.subquery(query)?),
             ScalarKind::In(value, query) => format!("({} in {})", self.compared(value, false)?, self.subquery(query)?),
@@ -159,18 +179,7 @@ impl<'a> Scope<'a> {
         Ok(keys.iter().map(key).collect::<Expressed<Vec<_>>>()?.join(", "))
     }
 
-    /// Runi does not evaluate a part in rows where an earlier one decides. The databases only promise that for `case`.
-    fn chain(&self, scalar: &Scalar, op: &str) -> Expressed<String> {
-        let parts = parts(scalar, op).into_iter().map(|part| Ok((self.scalar(part)?, part.can_fail))).collect::<Expressed<Vec<_>>>()?;
-        let all = parts.iter().map(|(sql, _)| sql.as_str()).collect::<Vec<_>>().join(&format!(" {op} "));
-        let guarded = parts.iter().rposition(|(_, can_fail)| *can_fail).unwrap_or(0);
-        let decides = op == "or";
-        let arms: String = parts.iter().take(guarded).map(|(sql, _)| format!(" when {sql} is {decides} then {decides}")).collect();
-        Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
-    }
-
     fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
-        let is_time = |ty: &DataType| matches!(ty, DataType::Date | DataType::Timestamp { .. });
         match op {
             "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
                 Ok(format!("({} {op} {})", self.compared(left, op.starts_with(['<', '>']))?, self.operand(right)?))

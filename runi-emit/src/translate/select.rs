@@ -59,8 +59,7 @@ impl Select {
 
 /// Adds a number to a name if it is taken. DuckDB ignores the case.
 fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
-    let numbered = (2..).map(|number| format!("{name}_{number}"));
-    std::iter::once(name.to_owned()).chain(numbered).find(|name| taken.insert(name.to_lowercase())).unwrap_or_default()
+    crate::numbered(name).find(|name| taken.insert(name.to_lowercase())).unwrap_or_default()
 }
 
 fn unique_names(relation: &Relation) -> Vec<String> {

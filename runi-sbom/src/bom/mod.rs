@@ -221,10 +221,8 @@ impl Inventory {
             id
         };
         let mut read = Vec::new();
-        for node in &pipeline.nodes {
-            if let NodeKind::Source(source) = &node.kind {
-                read.push(add(self, &source.location, source.contract.as_ref().map(|binding| &binding.contract).as_slice()));
-            }
+        for (_, source) in pipeline.sources() {
+            read.push(add(self, &source.location, source.contract.as_ref().map(|binding| &binding.contract).as_slice()));
         }
         for sink in &pipeline.sinks {
             let mut contracts: Vec<&Contract> = sink.contract.iter().map(|binding| &binding.contract).collect();

@@ -6,10 +6,11 @@
 use super::branches::{self, BRANCH};
 use super::{Item, Kind};
 use crate::capture::Captured;
+use crate::pipelines::definition;
 use crate::suite::Suite;
 use arrow::array::AsArray;
-use runi_lang::ast::{Action, FeatureFile, Scenario, SinkRoute, Sql, StepBody, StepDef, StepUse};
-use runi_lang::check::{Lookup, StepEntry};
+use runi_lang::ast::{Action, Scenario, SinkRoute, Sql, StepBody, StepDef};
+use runi_lang::check::Lookup;
 use runi_model::contract::{OnFail, Rule};
 use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode};
 use runi_model::name::slug;
@@ -103,7 +104,7 @@ impl Plan {
             if !step.body.is_empty() {
                 let on_fail = step.on_fail.as_ref().map_or(OnFail::default(), |on_fail| on_fail.value);
                 plan.body(suite, Site { path, owner, body: &step.body, on_fail, node });
-            } else if let Some((path, step)) = definition(lookup, path, &feature, scenario, step) {
+            } else if let Some((path, step)) = definition(lookup, path, scenario, step) {
                 plan.reusable(suite, &path, &step, node);
             }
         }
@@ -292,23 +293,4 @@ fn stage_of_conditions(node: &Node) -> String {
 pub(super) fn branch_items(path: &str, owner: &str, sql: &Sql, case: &branches::Case) -> Vec<Item> {
     let offset = |within: usize| u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX));
     case.branches.iter().map(|(within, text)| Item::new(path, offset(*within), Kind::Case, owner, text, "")).collect()
-}
-
-/// The reusable step that a scenario uses, and its file. As for the compiler, it is in the domain of `domain=`, or else in the same file, or
-/// else in the scenario's domain.
-fn definition(
-    lookup: &dyn Lookup,
-    path: &str,
-    feature: &FeatureFile,
-    scenario: &Scenario,
-    step: &StepUse,
-) -> Option<(Arc<str>, Arc<StepDef>)> {
-    let is_local = step.domain.is_none() && feature.steps.iter().any(|local| local.name.value == step.name.value);
-    let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
-    let is_used = |entry: &Arc<StepEntry>| {
-        let has_version = step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value));
-        has_version && if is_local { *entry.key.path == *path } else { entry.key.domain.as_ref() == domain }
-    };
-    let entry = lookup.steps(&step.name.value).into_iter().find(is_used)?;
-    Some((Arc::clone(&entry.key.path), lookup.step_body(&entry.key)?))
 }

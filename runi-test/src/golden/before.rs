@@ -6,6 +6,7 @@ use super::Problem;
 use crate::capture::CaptureError;
 use crate::diff::{Scope, compare};
 use crate::limits::{read_output, run_limited};
+use crate::pipelines;
 use crate::table::{Row, Table, TableError};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -14,12 +15,10 @@ use runi_engine::run::RunOptions;
 use runi_engine::sql::types::to_arrow_schema;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::diagnostics::goldens::BAD_BEFORE;
-use runi_model::ir::{ContractBinding, Csv, Format, Location, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Pipeline, SinkNode};
 use runi_model::schema::{Column, Schema};
 use std::path::Path;
-use std::sync::Arc;
 
-const NULL: &str = "\\N";
 const HELP: &str = "write the rows of `before=` as the table stores them";
 
 /// The rows that the target of a sink has before the run.
@@ -63,8 +62,7 @@ impl Before {
         if let Some(cell) = diff.unreadable.first() {
             return Err(refuse(line(cell.row - 1), cell.to_string()));
         }
-        let given: Vec<Option<usize>> =
-            sink.columns.iter().map(|column| table.columns.iter().position(|name| *name == column.name)).collect();
+        let given: Vec<Option<usize>> = sink.columns.iter().map(|column| table.position(&column.name)).collect();
         let complete = |row: &Row| -> Row { given.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
         let columns = sink.columns.iter().map(|column| column.name.clone()).collect();
         let rows = Table { columns, rows: table.rows.iter().map(complete).collect(), ..Table::default() };
@@ -81,13 +79,13 @@ impl Before {
         {
             return Err(refuse(line(at), format!("an earlier row also has the key {cells}")));
         }
-        Ok(Self { sink: sink.clone(), rows })
+        Ok(Self::new(sink, rows))
     }
 
     /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that `previous` sources read them.
     pub(crate) fn prepare(&self, pipeline: &mut Pipeline, previous: &[NodeId], directory: &Path) -> Result<(), CaptureError> {
-        let file = location(directory, "before.csv", Format::Csv(Csv { nulls: vec![NULL.to_owned()], ..Csv::default() }));
-        std::fs::write(&file.path, self.rows.to_csv(NULL)).map_err(EngineError::io("write", Path::new(&file.path)))?;
+        let file = location(directory, "before.csv", Table::input_format());
+        std::fs::write(&file.path, self.rows.to_input()).map_err(EngineError::io("write", Path::new(&file.path)))?;
         for node in pipeline.nodes.iter_mut().filter(|node| previous.contains(&node.id)) {
             if let NodeKind::Source(source) = &mut node.kind {
                 source.location = file.clone();
@@ -119,23 +117,9 @@ impl Before {
     fn copy(&self, from: Location, to: Location, directory: &Path) -> Result<(), CaptureError> {
         let fields = self.sink.columns.iter().map(|column| Field::new(column.name.clone(), column.ty.clone())).collect();
         let contract = Contract { fields, on_fail: OnFail::Fail, ..Contract::new("Before") };
-        let (schema, origin) = (contract.schema(), self.sink.origin.clone());
-        let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
-        let kind = NodeKind::Source(SourceNode { location: from, contract, only_new: false, since: None, previous: false });
-        let name = "before".to_owned();
-        let source = Node { id: NodeId(0), name, schema, kind, contract: None, sensitive: Vec::new(), origin: origin.clone() };
-        let mut sink = SinkNode {
-            input: source.id,
-            route: Route::All,
-            location: to,
-            mode: WriteMode::OVERWRITE,
-            contract: None,
-            partition: Vec::new(),
-            metadata: false,
-            deletion_vectors: false,
-            time_travel: None,
-            ..self.sink.clone()
-        };
+        let origin = self.sink.origin.clone();
+        let source = pipelines::source("before", from, contract, origin.clone());
+        let mut sink = SinkNode { origin: origin.clone(), ..pipelines::sink(&self.sink.name, source.id, to, self.sink.columns.clone()) };
         sink.columns.iter_mut().for_each(|column| (column.mask, column.category) = (None, None));
         let pipeline = Pipeline { nodes: vec![source], sinks: vec![sink], ..Pipeline::new("before", origin, "") };
         let options = RunOptions { workers: Some(1), recorded: false, ..RunOptions::new(directory) };

@@ -4,9 +4,10 @@ use super::facts::{Facts, Typer};
 use super::scopes::{self, Scopes};
 use super::select::Views;
 use super::tokens::Tokens;
+use crate::pipelines::{contract_of, sink_columns};
 use runi_model::contract::{Contract, OnFail};
-use runi_model::ir::{ContractBinding, Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkColumn, SinkNode};
-use runi_model::schema::{Column, Schema};
+use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkNode};
+use runi_model::schema::Schema;
 use runi_model::sql::{Binding, Bindings, SqlEngine};
 use std::ops::Range;
 use std::sync::Arc;
@@ -139,10 +140,6 @@ pub(super) fn output(engine: &dyn SqlEngine, node: &Node, facts: impl Fn(usize) 
     }
 }
 
-pub(super) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
-    if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
-}
-
 /// The pipeline with the edits. `None` if it has a type error: the compiler would find such a mistake, so it says nothing about the tests.
 pub(super) fn mutate(engine: &dyn SqlEngine, original: &Pipeline, edits: &[Edit]) -> Option<Pipeline> {
     let mut mutant = original.clone();
@@ -192,16 +189,7 @@ fn retype_sink(typer: Typer<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema
     }
     match &sink.contract {
         Some(binding) => check_contract(typer.engine, &binding.contract, new, old)?,
-        None if new != old => {
-            let column = |column: &Column| SinkColumn {
-                name: column.name.clone(),
-                ty: column.ty.clone(),
-                nullable: true,
-                mask: None,
-                category: None,
-            };
-            sink.columns = new.columns.iter().map(column).collect();
-        }
+        None if new != old => sink.columns = sink_columns(new),
         None => {}
     }
     // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not break the writer.

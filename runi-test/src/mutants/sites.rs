@@ -1,15 +1,16 @@
 //! Finds the parts of a pipeline that can be mutated, and their places in the source files.
 
 use super::clause::Role;
-use super::edit::{Edit, Holder, Slot, contract_of, mutate, output, query_result, views};
+use super::edit::{Edit, Holder, Slot, mutate, output, query_result, views};
 use super::facts::{Facts, Typer, is_exact};
 use super::operators::patches;
 use super::result::Rows;
 use super::scopes::Scopes;
 use super::tokens::Tokens;
 use crate::fingerprint::Fingerprint;
-use runi_lang::ast::{Action, DoBlock, Scenario, SinkRoute, Sql, StepBody, StepDef, StepUse};
-use runi_lang::check::{Lookup, StepEntry};
+use crate::pipelines::{self, contract_of};
+use runi_lang::ast::{Action, DoBlock, Scenario, SinkRoute, Sql, StepBody, StepDef};
+use runi_lang::check::Lookup;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::OnFail;
 use runi_model::ir::{Condition, NodeKind, Pipeline, Route, RowAction, RowsNode};
@@ -186,7 +187,7 @@ impl<'a> Finder<'a> {
             NodeKind::Rows(rows) => &rows.uses,
             NodeKind::Query(query) => &query.uses,
         };
-        let definition;
+        let used;
         let body = match source {
             Source::Step(path, step) => {
                 self.enter_step(path, step);
@@ -195,10 +196,10 @@ impl<'a> Finder<'a> {
             Source::Scenario(scenario) => {
                 let step = scenario.steps.iter().find(|step| step.view() == node.name)?;
                 if uses.is_some() {
-                    let entry = self.definition(scenario, step)?;
-                    definition = self.lookup.step_body(&entry.key)?;
-                    self.arguments(at, step, &entry.key.path, &definition, facts);
-                    self.enter_step(&entry.key.path, &definition);
+                    used = pipelines::definition(self.lookup, &pipeline.origin.path, scenario, step)?;
+                    let (path, definition) = &used;
+                    self.arguments(at, step, path, definition, facts);
+                    self.enter_step(path, definition);
                     &definition.body
                 } else {
                     self.enter(&pipeline.origin.path, &format!("{}/{}", pipeline.slug, node.name));
@@ -218,15 +219,6 @@ impl<'a> Finder<'a> {
             }
         }
         Some(())
-    }
-
-    /// The reusable step that the compiler has chosen: that of the named domain, or of the same file, or of the scenario's domain.
-    fn definition(&self, scenario: &Scenario, step: &StepUse) -> Option<Arc<StepEntry>> {
-        let mut all = self.lookup.steps(&step.name.value);
-        all.retain(|entry| step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value)));
-        let here = all.iter().find(|entry| step.domain.is_none() && *entry.key.path == *self.pipeline.origin.path);
-        let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
-        here.or_else(|| all.iter().find(|entry| entry.key.domain.as_ref() == domain)).cloned()
     }
 
     fn rows(&mut self, node: usize, rows: &RowsNode, body: &StepBody, input: &Facts) -> Option<()> {

@@ -5,11 +5,9 @@ use crate::capture::{CaptureError, Captured, Inputs};
 use crate::table::{Row, Table};
 use runi_engine::error::EngineError;
 use runi_model::contract::Mask;
-use runi_model::ir::{Csv, Format, Location, SinkNode};
+use runi_model::ir::{Location, SinkNode};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-
-const NULL: &str = "\\N";
 
 /// Writes the rows of a source to files with at most `batch` rows. No batch of a run has rows of two files.
 pub(super) fn add_input(inputs: &mut Inputs, name: &str, table: &Table, batch: usize) -> Result<(), CaptureError> {
@@ -17,11 +15,10 @@ pub(super) fn add_input(inputs: &mut Inputs, name: &str, table: &Table, batch: u
     let chunks: Vec<&[Row]> = if table.rows.is_empty() { vec![&[]] } else { table.rows.chunks(batch).collect() };
     for (number, rows) in chunks.into_iter().enumerate() {
         let path = inputs.root.join(format!("{stem}-{number:06}.csv"));
-        let text = Table { columns: table.columns.clone(), rows: rows.to_vec(), ..Table::default() }.to_csv(NULL);
+        let text = Table { columns: table.columns.clone(), rows: rows.to_vec(), ..Table::default() }.to_input();
         std::fs::write(&path, text).map_err(EngineError::io("write", &path))?;
     }
-    let format = Format::Csv(Csv { nulls: vec![NULL.to_owned()], ..Csv::default() });
-    inputs.locations.insert(name.to_owned(), Location::new(format!("{stem}-*.csv"), format));
+    inputs.locations.insert(name.to_owned(), Location::new(format!("{stem}-*.csv"), Table::input_format()));
     Ok(())
 }
 

@@ -206,13 +206,7 @@ impl Search<'_> {
         for sink in self.pipeline.sinks.iter().filter(|sink| sink.route != Route::Invalid) {
             let (now, later) = (Output::of(&now, sink), Output::of(&later, sink));
             let cells = |table: &Table, name: &String| -> BTreeSet<Option<String>> {
-                table
-                    .columns
-                    .iter()
-                    .position(|column| column == name)
-                    .iter()
-                    .flat_map(|at| table.rows.iter().map(|row| row[*at].clone()))
-                    .collect()
+                table.position(name).iter().flat_map(|at| table.rows.iter().map(|row| row[*at].clone())).collect()
             };
             let printable = printable(&now.table).columns;
             // A copy of a column that the example omits tells the reader nothing.

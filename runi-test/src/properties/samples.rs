@@ -15,7 +15,7 @@ use runi_engine::sql::types::to_arrow;
 use runi_lang::check::ContractEntry;
 use runi_model::contract::Field;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
-use runi_model::ir::{ContractBinding, NodeKind, Pipeline};
+use runi_model::ir::{ContractBinding, Pipeline};
 use runi_model::types::DataType;
 use std::sync::Arc;
 
@@ -115,10 +115,8 @@ fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
 fn remove_future(pipeline: &Pipeline, sources: &[Source], sample: &mut Sample) {
     let today = chrono::Utc::now().date_naive();
     for (source, table) in sources.iter().zip(&mut sample.tables) {
-        let since = pipeline.nodes.iter().find_map(|node| match &node.kind {
-            NodeKind::Source(read) if node.name == source.name => source.position(&read.since.as_ref()?.column),
-            _ => None,
-        });
+        let mut own = pipeline.sources().filter(|(node, _)| node.name == source.name);
+        let since = own.find_map(|(_, read)| source.position(&read.since.as_ref()?.column));
         let day = |cell: &Cell| cell.as_ref()?.get(..10)?.parse::<chrono::NaiveDate>().ok();
         table.rows.retain(|row| since.and_then(|at| day(&row[at])).is_none_or(|day| day < today));
     }

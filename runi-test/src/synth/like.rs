@@ -88,7 +88,7 @@ impl Profile {
         let is_ignored = |field: &Field| is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_));
         let is_avoided = |field: &Field| is_secret(field) && !is_ignored(field);
         let mut real = vec![HashSet::new(); contract.fields.len()];
-        let mut sample = Sample { batches: Vec::new(), rows: 0, one_in: 1, seen: 0 };
+        let mut sample = Sample { batches: Vec::new(), one_in: 1, seen: 0 };
         let mut malformed = 0;
         while let Some(mut piece) = open.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
@@ -102,7 +102,7 @@ impl Profile {
                 sample.add(batch).map_err(super::engine_error)?;
             }
         }
-        if sample.rows == 0 {
+        if sample.batches.iter().all(|batch| batch.num_rows() == 0) {
             let (source_name, file) = (contract.name.clone(), source.name.to_owned());
             let reason = if malformed > 0 { format!(", because all of its records are malformed ({malformed})") } else { String::new() };
             return Err(EngineError::BadInput { source_name, file, message: format!("has no rows to learn from{reason}") }.into());
@@ -184,7 +184,6 @@ fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> Span {
 /// Rows from all parts of a file. Each time that there are too many, half of them go.
 struct Sample {
     batches: Vec<RecordBatch>,
-    rows: usize,
     one_in: u64,
     seen: u64,
 }
@@ -204,7 +203,6 @@ impl Sample {
             self.batches = self.batches.iter().map(|batch| thinned(batch, 2)).collect::<std::result::Result<_, _>>()?;
             self.one_in *= 2;
         }
-        self.rows = self.batches.iter().map(RecordBatch::num_rows).sum();
         Ok(())
     }
 }

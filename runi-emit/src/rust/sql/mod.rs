@@ -8,7 +8,7 @@ mod select;
 pub(super) use select::query;
 
 use crate::dialect::second_digits;
-use crate::translate::{bare, constant, is_float, is_nested, parts};
+use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
 use crate::{Expressed, quote};
 use runi_engine::sql::resolved::{Scalar, ScalarKind, resolve_expr};
 use runi_model::schema::Schema;
@@ -111,10 +111,6 @@ fn number(text: &str) -> String {
     if text.starts_with('-') { format!("({text})") } else { text.to_owned() }
 }
 
-fn is_time(ty: &DataType) -> bool {
-    matches!(ty, DataType::Date | DataType::Timestamp { .. })
-}
-
 impl Scope<'_> {
     fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
         let ty = &scalar.ty;
@@ -128,19 +124,10 @@ impl Scope<'_> {
             ScalarKind::Literal(text) => literal(text.as_deref(), ty)?,
             ScalarKind::Cast(value) => self.cast("", value, ty)?,
             ScalarKind::TryCast(value) => self.cast("try_", value, ty)?,
-            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => self.chain(&parts(scalar, op), op)?,
+            ScalarKind::Binary(_, op, _) if op == "and" || op == "or" => chain(&parts(scalar, op), op, |part| self.scalar(part))?,
             ScalarKind::Binary(left, op, right) => self.binary(left, op, right)?,
             ScalarKind::Call(name, args) => self.call(name, args, ty)?,
-            ScalarKind::Case(arms, otherwise) => {
-                let mut sql = "case".to_owned();
-                for (when, then) in arms {
-                    sql += &format!(" when {} then {}", bare(&self.scalar(when)?), bare(&self.scalar(then)?));
-                }
-                if let Some(otherwise) = otherwise {
-                    sql += &format!(" else {}", bare(&self.scalar(otherwise)?));
-                }
-                sql + " end"
-            }
+            ScalarKind::Case(arms, otherwise) => case(arms, otherwise.as_deref(), |part| self.scalar(part))?,
             ScalarKind::Aggregate(call) => self.aggregate(call, ty)?,
             ScalarKind::Subquery(query) => self.single_value(query)?,
             // DataFusion only knows whether a row was found, and not whether the result is null.
@@ -180,15 +167,6 @@ impl Scope<'_> {
     fn key(&self, scalar: &Scalar) -> Expressed<String> {
         let sql = self.compared(scalar)?;
         Ok(if is_float(&scalar.ty) { format!("({sql} + {})", typed("0", &scalar.ty)?) } else { sql })
-    }
-
-    /// A part that can fail must not be evaluated in rows where an earlier one decides. DataFusion only promises that for `case`.
-    fn chain(&self, parts: &[&Scalar], op: &str) -> Expressed<String> {
-        let texts = parts.iter().map(|part| self.scalar(part)).collect::<Expressed<Vec<_>>>()?;
-        let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
-        let guards = texts.iter().take(parts.iter().rposition(|part| part.can_fail).unwrap_or(0));
-        let arms: String = guards.map(|sql| format!(" when {sql} is {decides} then {decides}")).collect();
-        Ok(if arms.is_empty() { format!("({all})") } else { format!("case{arms} else {all} end") })
     }
 
     fn binary(&self, left: &Scalar, op: &str, right: &Scalar) -> Expressed<String> {

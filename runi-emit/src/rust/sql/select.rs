@@ -4,7 +4,7 @@ use super::functions::direction;
 use super::{Scope, name, parts, typed};
 use crate::Expressed;
 use crate::quote::indented;
-use crate::translate::bare;
+use crate::translate::{bare, chain};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
@@ -64,8 +64,7 @@ pub(crate) fn query(relation: &Relation, names: &[String], views: &[(String, Str
 
 /// Adds a number to a name if it is taken.
 fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
-    let numbered = (2..).map(|number| format!("{name}_{number}"));
-    std::iter::once(name.to_owned()).chain(numbered).find(|name| taken.insert(name.clone())).unwrap_or_default()
+    crate::numbered(name).find(|name| taken.insert(name.clone())).unwrap_or_default()
 }
 
 /// DataFusion names a computed column after its expression, which is hard to read.
@@ -186,7 +185,7 @@ impl Scope<'_> {
         }
         match others.as_slice() {
             [only] if only.can_fail => all.push(scope.scalar(only)?),
-            [.., last] if last.can_fail => all.push(scope.chain(&others, "and")?),
+            [.., last] if last.can_fail => all.push(chain(&others, "and", |part| scope.scalar(part))?),
             _ => {}
         }
         Ok(match all.as_slice() {

@@ -1,0 +1,74 @@
+//! Collects what a script or a crate lacks of one scenario.
+
+use crate::{Expressed, Gap};
+use runi_model::contract::{Contract, DriftPolicy};
+use runi_model::diagnostic::Code;
+use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT, MASK};
+use runi_model::ir::{Origin, Pipeline};
+
+pub(crate) struct Gaps<'a> {
+    /// `script` or `crate`.
+    target: &'static str,
+    /// The code and the place for a refusal of the part that is being written.
+    blame: (&'static Code, &'a Origin),
+    found: Vec<Gap>,
+}
+
+impl<'a> Gaps<'a> {
+    pub(crate) fn new(target: &'static str, origin: &'a Origin) -> Self {
+        Self { target, blame: (&INEXPRESSIBLE, origin), found: Vec::new() }
+    }
+
+    pub(crate) fn at(&mut self, origin: &'a Origin) {
+        self.blame = (&INEXPRESSIBLE, origin);
+    }
+
+    pub(crate) fn at_mask(&mut self, origin: &'a Origin) {
+        self.blame = (&MASK, origin);
+    }
+
+    pub(crate) fn warn(&mut self, code: &'static Code, message: String) {
+        self.found.push(Gap { code, origin: self.blame.1.clone(), message });
+    }
+
+    pub(crate) fn left_out(&mut self, what: &str) {
+        self.warn(&LEFT_OUT, format!("the {} leaves out {what}", self.target));
+    }
+
+    pub(crate) fn left_out_if(&mut self, cases: &[(bool, &str)]) {
+        cases.iter().filter(|(applies, _)| *applies).for_each(|(_, what)| self.left_out(what));
+    }
+
+    /// Lists the tags of a source's contract that only a run checks.
+    pub(crate) fn of_source(&mut self, contract: &Contract) {
+        if contract.freshness.is_some() {
+            self.left_out(&format!("`@freshness` of `{}`", contract.name));
+        }
+        if contract.drift != DriftPolicy::default() {
+            self.left_out(&format!("`@drift` of `{}`", contract.name));
+        }
+    }
+
+    /// Lists the tags that are about a whole run, and `more`.
+    pub(crate) fn of_run(&mut self, pipeline: &'a Pipeline, more: &[(bool, &str)]) {
+        self.at(&pipeline.origin);
+        self.left_out_if(&[
+            (pipeline.schedule.is_some(), "`@schedule`"),
+            (pipeline.retry.is_some(), "`@retry`"),
+            (pipeline.timeout.is_some(), "`@timeout`"),
+            (pipeline.resources.is_some() || !pipeline.step_resources.is_empty(), "`@resources`"),
+        ]);
+        self.left_out_if(more);
+        for alert in &pipeline.alerts {
+            self.at(&alert.origin);
+            self.left_out("`@alert`");
+        }
+    }
+
+    /// What was left out, or the refusal if the scenario could not be written.
+    pub(crate) fn finish(self, pipeline: &Pipeline, written: Expressed<()>) -> Result<Vec<Gap>, Gap> {
+        let Err(what) = written else { return Ok(self.found) };
+        let message = format!("`{}` is not emitted, because the {} cannot express {what}", pipeline.scenario, self.target);
+        Err(Gap { code: self.blame.0, origin: self.blame.1.clone(), message })
+    }
+}

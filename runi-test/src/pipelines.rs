@@ -1,0 +1,55 @@
+//! Builds parts of pipelines, and finds those of compiled ones.
+
+use runi_lang::ast::{Scenario, StepDef, StepUse};
+use runi_lang::check::Lookup;
+use runi_model::contract::Contract;
+use runi_model::ir::{ContractBinding, Location, Node, NodeId, NodeKind, Origin, Route, SinkColumn, SinkNode, SourceNode, WriteMode};
+use runi_model::schema::Schema;
+use std::sync::Arc;
+
+/// The first node of a pipeline. It reads all rows.
+pub(crate) fn source(name: &str, location: Location, contract: Contract, origin: Origin) -> Node {
+    let schema = contract.schema();
+    let contract = Some(Arc::new(ContractBinding { hash: contract.hash(), contract }));
+    let kind = NodeKind::Source(SourceNode { location, contract, only_new: false, since: None, previous: false });
+    Node { id: NodeId(0), name: name.to_owned(), schema, kind, contract: None, sensitive: Vec::new(), origin }
+}
+
+/// A sink that replaces its target with all rows of a node.
+pub(crate) fn sink(name: &str, input: NodeId, location: Location, columns: Vec<SinkColumn>) -> SinkNode {
+    SinkNode {
+        name: name.to_owned(),
+        input,
+        route: Route::All,
+        location,
+        mode: WriteMode::OVERWRITE,
+        partition: Vec::new(),
+        deletion_vectors: false,
+        time_travel: None,
+        metadata: false,
+        contract: None,
+        columns,
+        origin: Origin::default(),
+    }
+}
+
+/// All of them are nullable, and none has a mask.
+pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
+    let columns = schema.columns.iter().cloned();
+    columns.map(|column| SinkColumn { name: column.name, ty: column.ty, nullable: true, mask: None, category: None }).collect()
+}
+
+pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
+    if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
+}
+
+/// The file and the text of the reusable step that the compiler has chosen: that of the named domain, or of the scenario's file `path`,
+/// or of the scenario's domain.
+pub(crate) fn definition(lookup: &dyn Lookup, path: &str, scenario: &Scenario, step: &StepUse) -> Option<(Arc<str>, Arc<StepDef>)> {
+    let mut all = lookup.steps(&step.name.value);
+    all.retain(|entry| step.version.as_ref().is_none_or(|version| entry.key.version == Some(version.value)));
+    let here = all.iter().find(|entry| step.domain.is_none() && *entry.key.path == *path);
+    let domain = step.domain.as_ref().or(scenario.module.domain.as_ref()).map(|domain| &domain.value);
+    let entry = here.or_else(|| all.iter().find(|entry| entry.key.domain.as_ref() == domain))?;
+    Some((Arc::clone(&entry.key.path), lookup.step_body(&entry.key)?))
+}
