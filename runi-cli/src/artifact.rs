@@ -32,8 +32,8 @@ impl From<ContentsError> for CommandError {
     }
 }
 
-/// The artifact of the workspace, built if anything has changed. If the workspace has errors, prints them and returns the exit code.
-pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact, Exit>, CommandError> {
+/// The artifact of the workspace, built if anything has changed. If the workspace has errors, prints them and fails.
+pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, CommandError> {
     let start = Instant::now();
     if !global.variables.is_empty() {
         return Err(
@@ -49,7 +49,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
     let inputs = Inputs { root: &root, tree: &*tree, origin: &origin, today: today() };
     if let Some(artifact) = inputs.fresh(&layout) {
         shell.status(Tone::Note, "Fresh", &name(&artifact));
-        return Ok(Ok(artifact));
+        return Ok(artifact);
     }
     let contents = match Contents::of(&tree, &workspace::engine, &origin, now()) {
         Ok(contents) => contents,
@@ -58,7 +58,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
             let report = Report { diagnostics: errors, sources, ..Report::default() };
             workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
             shell.status(Tone::Bad, "Stopped", &format!("because the workspace has errors in the environment `{environment}`"));
-            return Ok(Err(exit));
+            return Err(CommandError::reported(exit));
         }
         Err(error) => return Err(error.into()),
     };
@@ -71,7 +71,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Result<Artifact,
     inputs.remember(contents.inputs, &artifact)?;
     let files = plural(contents.files as u64, "file");
     shell.status(Tone::Good, "Built", &format!("{} from {files} in {}", name(&artifact), elapsed(start)));
-    Ok(Ok(artifact))
+    Ok(artifact)
 }
 
 /// Such as `orders 1.2.0 (sha256:3f2a91c0ffee)`.
@@ -175,11 +175,11 @@ pub(crate) fn open_verified(
     policy: Option<&Path>,
     global: &Global,
     shell: &Shell,
-) -> Result<Result<Artifact, Exit>, CommandError> {
+) -> Result<Artifact, CommandError> {
     let reference = in_directory(reference, global);
     let artifact = Artifact::open(&reference)?;
     let verification = verify_here(&reference, &artifact, policy, global)?;
-    Ok(if verification.passed() { Ok(artifact) } else { Err(refuse(&verification, shell)) })
+    if verification.passed() { Ok(artifact) } else { Err(CommandError::reported(refuse(&verification, shell))) }
 }
 
 /// Compares an artifact with the policy, and with the version that ran in this directory. A registry could hide newer ones.
@@ -209,13 +209,9 @@ pub(crate) fn verify_here(
 }
 
 /// The artifact with this name, or else that of the workspace.
-pub(crate) fn given_or_current(
-    reference: Option<&Reference>,
-    global: &Global,
-    shell: &Shell,
-) -> Result<Result<Artifact, Exit>, CommandError> {
+pub(crate) fn given_or_current(reference: Option<&Reference>, global: &Global, shell: &Shell) -> Result<Artifact, CommandError> {
     match reference {
-        Some(reference) => Ok(Ok(Artifact::open(&in_directory(reference, global))?)),
+        Some(reference) => Ok(Artifact::open(&in_directory(reference, global))?),
         None => current(global, shell),
     }
 }

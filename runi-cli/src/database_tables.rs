@@ -1,12 +1,12 @@
-//! Makes contracts from the tables of MySQL, SQLite, DuckDB and Snowflake.
+//! Makes contracts from the tables of PostgreSQL, MySQL, SQLite, DuckDB and Snowflake.
 
 use crate::error::CommandError;
-use runi_engine::connector::Databases;
+use runi_engine::connector::{Databases, Postgres};
 use runi_engine::run::SecretOrigins;
 use runi_interop::import::{Format as ImportFormat, Input, Options, import};
 use runi_interop::{Imported, table_contracts};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{Format, Location, System, TableName};
+use runi_model::ir::{Format, Location, POSTGRES, System, TableName};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -78,4 +78,18 @@ fn contracts(databases: &Databases, any: &Location, shown: &str, names: &[String
         definitions.into_iter().filter(|(table, _)| names.is_empty() || names.contains(&table.to_string())).map(|(_, sql)| sql).collect();
     let options = Options { dialect: Some(any.format.name().to_owned()), tables, ..options.clone() };
     Ok((import(ImportFormat::Sql, &Input { name: shown, bytes: text.as_bytes(), path: None, options: &options })?, contracts))
+}
+
+/// The contracts of `tables` in PostgreSQL.
+pub(crate) fn of_postgres(
+    database: &Postgres,
+    connection: &str,
+    tables: &[TableName],
+    options: Options,
+) -> Result<Contracts, CommandError> {
+    let definitions = database.definitions(connection, tables)?;
+    // All tables count, so that a contract has the same name whichever of them are chosen.
+    let options = Options { dialect: Some(POSTGRES.to_owned()), tables: table_contracts(&database.tables(connection, &[])?), ..options };
+    let imported = import(ImportFormat::Sql, &Input { name: connection, bytes: definitions.as_bytes(), path: None, options: &options })?;
+    Ok((imported, options.tables))
 }

@@ -55,11 +55,18 @@ pub(crate) struct CommandError {
     pub message: String,
     /// What to do next.
     pub hints: Vec<String>,
+    /// The reasons are printed already, so only the exit code is left.
+    pub is_reported: bool,
 }
 
 impl CommandError {
-    fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, code: None, message: message.into(), hints: Vec::new() }
+    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+        Self { exit, code: None, message: message.into(), hints: Vec::new(), is_reported: false }
+    }
+
+    /// Ends a command that has printed why it cannot go on.
+    pub(crate) fn reported(exit: Exit) -> Self {
+        Self { is_reported: true, ..Self::new(exit, "") }
     }
 
     pub(crate) fn problems(message: impl Into<String>) -> Self {
@@ -87,6 +94,11 @@ impl CommandError {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hints.push(hint.into());
         self
+    }
+
+    /// Asks whether a similar name was meant. Without one, the hint is `otherwise`.
+    pub(crate) fn suggest(self, near: Option<&str>, otherwise: impl Into<String>) -> Self {
+        self.hint(near.map_or_else(|| otherwise.into(), |near| format!("did you mean `{near}`?")))
     }
 
     /// Adds the code, and a hint to `runi explain`.

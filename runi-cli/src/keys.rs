@@ -3,7 +3,7 @@
 //! A file is named by its public key. So the same key can have different names in different workspaces, and no new key replaces another one.
 
 use crate::comparison::today;
-use crate::error::{CommandError, Exit};
+use crate::error::CommandError;
 use crate::files;
 use runi_lang::workspace::manifest::{Identity, Manifest, Purpose, Sigstore, TrustedKey};
 use runi_model::diagnostics::artifacts::UNUSABLE_KEY;
@@ -20,7 +20,7 @@ const PASSPHRASE_VARIABLE: &str = "RUNI_KEY_PASSPHRASE";
 const MIN_PASSPHRASE: usize = 8;
 
 fn unusable(message: impl Into<String>) -> CommandError {
-    CommandError { exit: Exit::Environment, ..CommandError::problems(message) }.explained(UNUSABLE_KEY.id)
+    CommandError::environment(message).explained(UNUSABLE_KEY.id)
 }
 
 /// The file of a private key.

@@ -21,7 +21,6 @@ mod provider;
 mod render;
 mod shell;
 mod slice;
-mod tables;
 mod telemetry;
 mod topics;
 mod workspace;

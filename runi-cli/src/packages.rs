@@ -2,7 +2,7 @@
 
 use crate::artifact::{name, refuse, trust};
 use crate::cli::Global;
-use crate::error::{CommandError, Exit};
+use crate::error::CommandError;
 use crate::files;
 use crate::shell::{Shell, Tone};
 use runi_diff::git::fetch;
@@ -201,8 +201,5 @@ pub(crate) fn check_successor(old: &LockedPackage, new: &LockedPackage, source: 
 pub(crate) fn read_lock(root: &Path) -> Result<Lock, CommandError> {
     let path = root.join(lock::FILE);
     let text = if path.exists() { Some(files::read(&path)?) } else { None };
-    Lock::read(text.as_deref()).map_err(|problem| {
-        let error = CommandError { exit: Exit::Problems, ..CommandError::problems(problem.message.clone()) };
-        error.hint(problem.help.unwrap_or_default())
-    })
+    Lock::read(text.as_deref()).map_err(|problem| CommandError::problems(problem.message).hint(problem.help.unwrap_or_default()))
 }

@@ -156,6 +156,9 @@ impl Shell {
 
     /// Writes an error and its hints to stderr, and returns the exit code.
     pub(crate) fn error(&self, error: &CommandError) -> ExitCode {
+        if error.is_reported {
+            return error.exit.into();
+        }
         let code = error.code.as_ref().map_or_else(String::new, |code| format!("[{code}]"));
         self.error_text(&format!("\x1b[1;31merror{code}\x1b[0m: {}", error.message));
         for hint in &error.hints {

@@ -59,16 +59,16 @@ pub(crate) fn check(global: &Global) -> Result<(Workspace, Report), CommandError
     Ok((workspace, report))
 }
 
-/// The pipelines of the selected scenarios, in execution order. If one of them has errors, prints them and returns the exit code. Their data
-/// may be missing.
+/// The pipelines of the selected scenarios, in execution order. If one of them has errors, prints them and fails.
+/// Their data may be missing.
 pub(crate) fn select_pipelines(
     global: &Global,
     selectors: &[String],
     json: bool,
     shell: &Shell,
-) -> Result<Result<(Workspace, Vec<Pipeline>), Exit>, CommandError> {
+) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
     let (workspace, selected) = select(global, selectors, true, json, shell)?;
-    Ok(if selected.is_ready() { Ok((workspace, selected.pipelines)) } else { Err(exit_of_errors(&selected.errors)) })
+    if selected.is_ready() { Ok((workspace, selected.pipelines)) } else { Err(CommandError::reported(exit_of_errors(&selected.errors))) }
 }
 
 /// The selected scenarios. If there are errors, prints them. With `json`, they are an object on stdout, so that a program always gets one
@@ -85,7 +85,7 @@ pub(crate) fn select(
     if !selected.is_ready() {
         report.diagnostics.clone_from(&selected.errors);
         if json {
-            shell.print_json(&serde_json::json!({ "diagnostics": diagnostics_json(&report)? }))?;
+            shell.print_json(&serde_json::json!({ "diagnostics": diagnostics_json(&report) }))?;
         } else {
             print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         }
@@ -189,8 +189,8 @@ pub(crate) fn data_location(global: &Global, data: &str, key: Option<&String>) -
     }
 }
 
-pub(crate) fn diagnostics_json(report: &Report) -> Result<serde_json::Value, CommandError> {
-    Ok(serde_json::from_str(&render::json(&report.diagnostics, &report.sources))?)
+pub(crate) fn diagnostics_json(report: &Report) -> serde_json::Value {
+    render::json_value(&report.diagnostics, &report.sources)
 }
 
 /// Prints diagnostics: machine-readable formats to stdout, text to stderr. `prefix` is the workspace's directory in its repository, because

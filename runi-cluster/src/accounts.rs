@@ -4,7 +4,7 @@ use crate::access::Caller;
 use crate::audit::{only, record};
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::{Cluster, encode};
-use crate::records::{ACCOUNTS, HERDS, POLICY, from_json, herd_key, json};
+use crate::records::{ACCOUNTS, HERDS, POLICY, all_json, from_json, herd_key, json};
 use crate::roles::{StoredHerd, decide};
 use crate::tidy::DAY;
 use crate::tokens::StoredToken;
@@ -167,8 +167,7 @@ impl Cluster {
 
     /// Whether a caller may see the runs of any herd, as it has to for a plan.
     pub(crate) fn has_any_role(&self, caller: &Caller) -> Result<bool, BarnError> {
-        let entries = self.barn.all(HERDS)?;
-        let herds = entries.iter().map(from_json::<StoredHerd>).collect::<Result<Vec<_>, _>>()?;
+        let herds = all_json::<StoredHerd>(&self.barn, HERDS)?;
         let needs_none = caller.has_all_roles && caller.scope.as_ref().is_none_or(|scope| Permission::ReadRuns.follows_from(&scope.can));
         Ok(needs_none || herds.iter().any(|stored| decide(caller, Permission::ReadRuns, &stored.herd.name, Some(&stored.herd)).is_ok()))
     }

@@ -68,6 +68,12 @@ impl Agents {
         agent.orders.try_send(Ok(order)).is_ok()
     }
 
+    /// Tells the agent of a run to stop the current attempt.
+    pub(crate) fn cancel(&self, run: &Run) {
+        let attempt = Attempt { run: run.id.clone(), number: run.attempt };
+        self.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });
+    }
+
     /// Whether the agent of a run has it. Nobody knows this of an agent that is missing.
     pub(crate) fn knows(&self, run: &Run) -> bool {
         lock(&self.connected).get(&run.agent).is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))

@@ -6,7 +6,7 @@
 use crate::audit::record;
 use crate::barn::{BarnError, Transaction};
 use crate::cluster::{Cluster, encode};
-use crate::records::{ARTIFACTS, BLOBS, from_json, json};
+use crate::records::{ARTIFACTS, BLOBS, all_json, json};
 use crate::tidy::DAY;
 use crate::vault;
 use bytes::Bytes;
@@ -126,8 +126,7 @@ impl Cluster {
 
     /// How many parts an account has uploaded in the last day. Others are removed if nobody applies them.
     fn recent_parts(&self, by: &str) -> Result<usize, BarnError> {
-        let entries = self.barn.all(ARTIFACTS)?;
-        let stored = entries.iter().map(from_json::<StoredArtifact>).collect::<Result<Vec<_>, _>>()?;
+        let stored = all_json::<StoredArtifact>(&self.barn, ARTIFACTS)?;
         let is_recent = |stored: &&StoredArtifact| stored.by == by && stored.uploaded + DAY > SystemTime::now();
         Ok(stored.iter().filter(is_recent).map(|stored| stored.parts).sum())
     }

@@ -113,7 +113,7 @@ impl Cluster {
         let (total, newest) = self.barn.audited()?;
         let (mut last, mut records, mut damaged, mut number, mut after) = ([0; 32], VecDeque::new(), 0, 0, String::new());
         loop {
-            let (entries, _) = self.barn.list(AUDIT, &after, PAGE)?;
+            let entries = self.barn.list(AUDIT, &after, PAGE)?;
             // Records that were added meanwhile are left to the next report.
             for entry in entries.iter().take(usize::try_from(total - number).unwrap_or(usize::MAX)) {
                 let Some((hash, text)) = entry.value.split_first_chunk::<32>() else { continue };

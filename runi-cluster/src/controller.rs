@@ -396,8 +396,7 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
     }
     // Somebody may have cancelled it before the agent knew it.
     if records::run(&cluster.barn, &run.id)?.is_some_and(|(now, _)| !now.cancelled_by.is_empty()) {
-        let attempt = Attempt { run: run.id.clone(), number: run.attempt };
-        cluster.agents.send(&agent, Order { order: Some(order::Order::Cancel(attempt)) });
+        cluster.agents.cancel(&run);
     }
     Ok(())
 }

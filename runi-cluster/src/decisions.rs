@@ -105,13 +105,7 @@ mod tests {
         let mut load = Load::new(&nodes, [].iter(), [].iter());
         let (mut round, mut outcomes) = (Round::new(load.clone()), Vec::new());
         for run in 0..30 {
-            let request = Request {
-                run: run.to_string(),
-                herd: "shop".to_owned(),
-                needs: Amount(run % 7, run % 5),
-                executors: Vec::new(),
-                lost_agents: Vec::new(),
-            };
+            let request = Request { run: run.to_string(), herd: "shop".to_owned(), needs: Amount(run % 7, run % 5), ..Request::default() };
             outcomes.push(outcome(load.place(&request, &nodes)));
             round.add(request);
         }

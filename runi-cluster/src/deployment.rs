@@ -42,7 +42,7 @@ pub(crate) struct Declared {
 }
 
 /// A scenario of a deployment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deployed {
     pub herd: String,
     /// Changes with everything but its schedule and the position in its file.
@@ -348,23 +348,7 @@ mod tests {
     fn deployment(scenarios: &[(&str, &str, &[&str])]) -> Deployment {
         let deployed = |(name, digest, after): &(&str, &str, &[&str])| {
             let after = after.iter().map(|name| (*name).to_owned()).collect();
-            (
-                (*name).to_owned(),
-                Deployed {
-                    herd: "shop".to_owned(),
-                    digest: (*digest).to_owned(),
-                    outputs: Vec::new(),
-                    after,
-                    secrets: BTreeMap::new(),
-                    resources: None,
-                    step_resources: BTreeMap::new(),
-                    interval: None,
-                    schedule: None,
-                    follows: BTreeMap::new(),
-                    is_stream: false,
-                    webhooks: None,
-                },
-            )
+            ((*name).to_owned(), Deployed { herd: "shop".to_owned(), digest: (*digest).to_owned(), after, ..Deployed::default() })
         };
         Deployment {
             version: DocumentVersion,

@@ -4,7 +4,7 @@
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::deployment::{Declared, Deployment};
-use crate::records::{self, DEPLOYMENTS, HERDS, from_json, has_ended, latest_key, unproven_prefix};
+use crate::records::{self, DEPLOYMENTS, HERDS, all_json, from_json, has_ended, latest_key, unproven_prefix};
 use crate::roles::StoredHerd;
 use crate::streams;
 use runi_api::v1::Run;
@@ -85,8 +85,7 @@ pub(crate) fn undeclared_herds(barn: &Barn, declared: &Declared) -> Result<BTree
         }
     }
     if !undeclared.is_empty() {
-        for entry in barn.all(DEPLOYMENTS)? {
-            let other: Deployment = from_json(&entry)?;
+        for other in all_json::<Deployment>(barn, DEPLOYMENTS)? {
             if other.workspace == wanted.workspace && other.environment != wanted.environment {
                 undeclared.retain(|name, _| other.scenarios.values().all(|deployed| deployed.herd != *name));
             }

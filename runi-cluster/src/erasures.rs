@@ -3,7 +3,7 @@
 use crate::barn::{Barn, BarnError};
 use crate::deployment::{Deployed, Deployment, set_limits};
 use crate::overrides;
-use crate::records::{deployment_key, json, latest_key};
+use crate::records::{deployment_key, json, latest_key, latest_key_of};
 use crate::scheduler::{Load, Node, Request};
 use runi_api::v1::run::State;
 use runi_api::v1::{Job, Run};
@@ -51,15 +51,7 @@ impl Holds {
             let Some((deployment, _)) = json::<Deployment>(barn, &deployment_key(workspace, environment))? else { continue };
             let is_own = |name: &String| deployment.scenarios.get(name).is_some_and(|deployed| deployed.herd == run.herd);
             let held = deployment.scenarios.iter().filter(|(name, deployed)| is_own(name) || deployed.after.iter().any(is_own));
-            let key = |(scenario, _): (&String, _)| {
-                latest_key(&Run {
-                    workspace: workspace.clone(),
-                    environment: environment.clone(),
-                    scenario: scenario.clone(),
-                    ..Run::default()
-                })
-            };
-            let scenarios: BTreeSet<String> = held.map(key).collect();
+            let scenarios: BTreeSet<String> = held.map(|(name, _)| latest_key_of(workspace, environment, name)).collect();
             let own =
                 || runs().filter(|other| other.herd == run.herd && !other.job().is_preview() && scenarios.contains(&latest_key(other)));
             let replay = own().find(|other| other.job() == Job::Replay && other.id < run.id).map(|replay| replay.id.clone());

@@ -6,7 +6,7 @@ use crate::barn::BarnError;
 use crate::cluster::Cluster;
 use crate::deployment::{Deployment, Fetched, Release};
 use crate::jobs::{ERASURE_VERBS, REPLAY_VERBS};
-use crate::records::{DEPLOYMENTS, HERDS, RUNS, from_json, has_ended, message, release_prefix};
+use crate::records::{DEPLOYMENTS, HERDS, RUNS, all_json, has_ended, message, release_prefix};
 use crate::roles::StoredHerd;
 use crate::tidy::{KEPT_RELEASES, KEPT_RUNS};
 use prost_types::Timestamp;
@@ -59,8 +59,7 @@ fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
 
 impl Cluster {
     pub(crate) async fn evidence(&self, question: Question, by: &str) -> Result<Evidence, Status> {
-        let entries = self.barn.all(DEPLOYMENTS)?;
-        let mut deployments = entries.iter().map(from_json::<Deployment>).collect::<Result<Vec<_>, _>>()?;
+        let mut deployments = all_json::<Deployment>(&self.barn, DEPLOYMENTS)?;
         deployments.retain(|deployment| question.herd.is_none() || deployment.scenarios.values().any(|one| question.covers(&one.herd)));
         let personal = if question.personal_data { Some(self.personal_data(&question, &deployments).await?) } else { None };
         let (cluster, collected_by) = (self.clone(), by.to_owned());
@@ -94,8 +93,7 @@ impl Cluster {
         let mut roles = exhibit("roles", "Roles", &["herd", "role", "members", "permissions"], ONLY_NOW);
         roles.gaps.push("Administrators have all permissions without a role.".to_owned());
         let mut rules = exhibit("rules", "Approvals that herds demand", &["herd", "workspace", "approvals"], ONLY_NOW);
-        for entry in self.barn.all(HERDS)? {
-            let StoredHerd { workspace, herd } = from_json(&entry)?;
+        for StoredHerd { workspace, herd } in all_json(&self.barn, HERDS)? {
             if question.covers(&herd.name) {
                 add(&mut rules, &[&herd.name, &workspace, &herd.approvals.to_string()]);
                 herd.roles.iter().for_each(|(name, role)| add(&mut roles, &[&herd.name, name, &joined(&role.members), &joined(&role.can)]));
@@ -118,8 +116,7 @@ impl Cluster {
         }
         let mut artifacts = BTreeMap::new();
         for Deployment { workspace, environment, .. } in deployments {
-            let entries = self.barn.all(&release_prefix(workspace, environment))?;
-            let kept = entries.iter().map(from_json::<Release>).collect::<Result<Vec<_>, _>>()?;
+            let kept = all_json::<Release>(&self.barn, &release_prefix(workspace, environment))?;
             if let Some(first) = kept.first().filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start) {
                 let since = time(first.time);
                 releases.gaps.push(format!("Releases of `{workspace}` in `{environment}` before {since} are only in the audit log."));

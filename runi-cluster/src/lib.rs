@@ -130,7 +130,7 @@ use run_tokens::Issuer;
 use runi_api::Invitation;
 use runi_model::sql::SqlEngine;
 use runi_telemetry::Telemetry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -269,13 +269,7 @@ impl Server {
         let mut is_new = false;
         if founds {
             cluster.barn.wait_for_leader(START).await?;
-            let known = encode(&KnownMachine {
-                member: Some(member),
-                serial: machine.serial.clone(),
-                invitation: String::new(),
-                herds: BTreeSet::new(),
-                is_drained: false,
-            })?;
+            let known = encode(&KnownMachine { member: Some(member), serial: machine.serial.clone(), ..KnownMachine::default() })?;
             let mut first = Transaction::default()
                 .put(format!("{}{}", records::MACHINES, machine.name), known)
                 .put(records::KEYS, fingerprint)

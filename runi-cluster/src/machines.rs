@@ -95,7 +95,7 @@ impl Machine {
 }
 
 /// A machine as the cluster knows it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct KnownMachine {
     /// `None` if it only runs scenarios.
     pub member: Option<u64>,
@@ -356,8 +356,7 @@ impl Cluster {
     /// Lets a machine start runs, or not.
     pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
         let key = format!("{MACHINES}{name}");
-        let found = json::<KnownMachine>(&self.barn, &key)?;
-        let (machine, revision) = found.ok_or_else(|| Status::not_found(format!("the cluster has no machine `{name}`")))?;
+        let (machine, revision) = self.known_machine(name)?;
         let machine = encode(&KnownMachine { is_drained, ..machine })?;
         let action = format!("{} `{name}`", if is_drained { "drained" } else { "ended the drain of" });
         let change = record(Transaction::default().require(&key, revision).put(&key, machine), by, action)?;

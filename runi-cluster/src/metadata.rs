@@ -3,7 +3,7 @@
 
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::deployment::{Declared, Deployment};
-use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, from_json, message, new_ids, scenario_path};
+use crate::records::{ALL, DELIVERED, DEPLOYMENTS, RESULTS, all_json, message, new_ids, scenario_path};
 use crate::runs::{WHOSE_OUTPUT, now};
 use crate::tracks;
 use prost::Message;
@@ -177,8 +177,7 @@ pub(crate) fn contracts(barn: &Barn, dataset: &str) -> Result<Vec<ContractVersio
 /// The keys of the runs of tracks that have had no run for long, except those of deployed scenarios.
 pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
     let mut deployed = BTreeSet::new();
-    for entry in barn.all(DEPLOYMENTS)? {
-        let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
+    for Deployment { workspace, environment, scenarios, .. } in all_json(barn, DEPLOYMENTS)? {
         deployed.extend(scenarios.iter().map(|(name, scenario)| scenario_path(&workspace, &environment, &scenario.herd, name)));
     }
     let (mut unused, mut before) = (Vec::new(), String::new());

@@ -7,7 +7,7 @@ use crate::barn::{Barn, BarnError};
 use crate::budgets::budgets;
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
-use crate::records::{self, DEPLOYMENTS, HERDS, from_json, json};
+use crate::records::{self, DEPLOYMENTS, HERDS, all_json, json};
 use crate::roles::{StoredHerd, decide};
 use crate::runs::{reserved, seconds_now};
 use crate::schedules;
@@ -108,8 +108,7 @@ fn of_machines(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError
 
 /// The herds that workspaces declare, by name.
 pub(crate) fn declared_herds(barn: &Barn) -> Result<BTreeMap<String, Herd>, BarnError> {
-    let named = |entry| from_json::<StoredHerd>(entry).map(|stored| (stored.herd.name.clone(), stored.herd));
-    barn.all(HERDS)?.iter().map(named).collect()
+    Ok(all_json::<StoredHerd>(barn, HERDS)?.into_iter().map(|stored| (stored.herd.name.clone(), stored.herd)).collect())
 }
 
 fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
@@ -127,8 +126,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             metrics.add(BUDGET, &[("herd", &name), ("limit", limit)], budget.spent / amount);
         }
     }
-    for entry in barn.all(DEPLOYMENTS)? {
-        let deployment: Deployment = from_json(&entry)?;
+    for deployment in all_json::<Deployment>(barn, DEPLOYMENTS)? {
         for (name, deployed) in deployment.services().filter(|(_, deployed)| active.contains_key(&deployed.herd)) {
             let service = Service::of(barn, &deployment, name)?;
             let Deployment { workspace, environment, .. } = &deployment;
@@ -166,8 +164,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
 /// Those that the cluster runs. Others have no series.
 fn scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError> {
     let mut all = Vec::new();
-    for entry in barn.all(DEPLOYMENTS)? {
-        let Deployment { workspace, environment, scenarios, .. } = from_json(&entry)?;
+    for Deployment { workspace, environment, scenarios, .. } in all_json(barn, DEPLOYMENTS)? {
         for (name, deployed) in scenarios {
             all.push(Scenario { herd: deployed.herd, workspace: workspace.clone(), environment: environment.clone(), name });
         }

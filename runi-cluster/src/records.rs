@@ -135,7 +135,11 @@ pub(crate) fn unproven_prefix(workspace: &str, environment: &str) -> String {
 }
 
 pub(crate) fn latest_key(run: &Run) -> String {
-    format!("latest/{}/{}/{}", slug(&run.workspace), slug(&run.environment), run.scenario)
+    latest_key_of(&run.workspace, &run.environment, &run.scenario)
+}
+
+pub(crate) fn latest_key_of(workspace: &str, environment: &str, scenario: &str) -> String {
+    format!("latest/{}/{}/{scenario}", slug(workspace), slug(environment))
 }
 
 pub(crate) fn job_request_key(run: &Run) -> String {
@@ -173,6 +177,11 @@ pub(crate) fn leased<T: DeserializeOwned>(barn: &Barn, key: &str) -> Result<Opti
     barn.get_leased(key)?.map(|(entry, until)| Ok((from_json(&entry)?, entry.revision, until))).transpose()
 }
 
+/// The values of all keys that begin with `prefix`.
+pub(crate) fn all_json<T: DeserializeOwned>(barn: &Barn, prefix: &str) -> Result<Vec<T>, BarnError> {
+    barn.all(prefix)?.iter().map(from_json).collect()
+}
+
 pub(crate) fn from_json<T: DeserializeOwned>(entry: &Entry) -> Result<T, BarnError> {
     serde_json::from_slice(&entry.value).map_err(|error| damaged(&entry.key, &error))
 }
@@ -184,6 +193,12 @@ fn damaged(key: &str, error: &dyn std::fmt::Display) -> BarnError {
 /// A run, and its revision.
 pub(crate) fn run(barn: &Barn, id: &str) -> Result<Option<(Run, u64)>, BarnError> {
     barn.get(&run_key(id))?.map(|entry| Ok((message(&entry)?, entry.revision))).transpose()
+}
+
+/// The latest run of a scenario, and the revision of the key that names it.
+pub(crate) fn latest_run(barn: &Barn, workspace: &str, environment: &str, scenario: &str) -> Result<(Option<Run>, u64), BarnError> {
+    let Some(latest) = barn.get(&latest_key_of(workspace, environment, scenario))? else { return Ok((None, 0)) };
+    Ok((run(barn, &String::from_utf8_lossy(&latest.value))?.map(|(run, _)| run), latest.revision))
 }
 
 pub(crate) fn message<T: Message + Default>(entry: &Entry) -> Result<T, BarnError> {

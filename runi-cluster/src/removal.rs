@@ -13,9 +13,8 @@ use tonic::Status;
 const ANSWER: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    fn known_machine(&self, name: &str) -> Result<KnownMachine, Status> {
-        let found = json(&self.barn, &format!("{MACHINES}{name}"))?;
-        found.map(|(machine, _)| machine).ok_or_else(|| Status::not_found(format!("the cluster has no machine `{name}`")))
+    pub(crate) fn known_machine(&self, name: &str) -> Result<(KnownMachine, u64), Status> {
+        json(&self.barn, &format!("{MACHINES}{name}"))?.ok_or_else(|| Status::not_found(format!("the cluster has no machine `{name}`")))
     }
 
     /// The id of a machine that stores the state, if the others can go on without it.
@@ -41,7 +40,7 @@ impl Cluster {
     /// Removes a machine, and a member from those that store the state.
     pub(crate) async fn remove_machine(&self, name: &str, by: &str) -> Result<(), Status> {
         self.barn.catch_up().await?;
-        if let Some(id) = self.spare_member(name, &self.known_machine(name)?).await? {
+        if let Some(id) = self.spare_member(name, &self.known_machine(name)?.0).await? {
             // Once it is removed, it could not store the rest.
             if id == self.barn.members().own {
                 self.barn.hand_over().await;
@@ -58,7 +57,7 @@ impl Cluster {
     /// Drains a machine, and removes it if its runs have ended. Returns how many have not.
     pub(crate) async fn release(&self, name: &str) -> Result<usize, Status> {
         self.barn.catch_up().await?;
-        let machine = self.known_machine(name)?;
+        let (machine, _) = self.known_machine(name)?;
         if !machine.is_drained {
             // A machine that has to stay goes on with its work.
             self.spare_member(name, &machine).await?;

@@ -17,7 +17,7 @@ use crate::usage::{TOTALS, scenario_key};
 use prost::Message;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
-use runi_api::v1::{self as api, Attempt, Budget, Following, Order, Run, order};
+use runi_api::v1::{self as api, Budget, Following, Run};
 use runi_lang::workspace::herd::Herd;
 use runi_model::record::StreamRecord;
 use runi_telemetry::{Scenario, Totals};
@@ -41,11 +41,10 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn of(barn: &Barn, deployment: &Deployment, name: &str) -> Result<Self, BarnError> {
-        let (workspace, environment) = (deployment.workspace.clone(), deployment.environment.clone());
-        let paused_by = paused_by(barn, &workspace, &environment, name)?;
-        let latest = barn.get(&latest_key(&Run { workspace, environment, scenario: name.to_owned(), ..Run::default() }))?;
-        let last = latest.as_ref().map(|latest| records::run(barn, &String::from_utf8_lossy(&latest.value))).transpose()?.flatten();
-        Ok(Self { paused_by, last: last.map(|(run, _)| run), revision: latest.map_or(0, |latest| latest.revision) })
+        let Deployment { workspace, environment, .. } = deployment;
+        let paused_by = paused_by(barn, workspace, environment, name)?;
+        let (last, revision) = records::latest_run(barn, workspace, environment, name)?;
+        Ok(Self { paused_by, last, revision })
     }
 
     /// When it starts again. `None` unless its last run has failed.
@@ -201,8 +200,7 @@ impl Cluster {
             note(&mut run, format!("stops, because {why}"));
         }
         if self.save(&run, revision).await? && !has_ended(&run) {
-            let attempt = Attempt { run: run.id, number: run.attempt };
-            self.agents.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });
+            self.agents.cancel(&run);
         }
         Ok(())
     }

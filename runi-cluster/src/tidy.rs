@@ -5,7 +5,7 @@ use crate::barn::{BarnError, Transaction};
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
 use crate::records::{
-    ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, from_json, has_ended, log_prefix, message, queue, run_key, scenario_path,
+    ALL, ARTIFACTS, BLOBS, DEPLOYMENTS, RELEASES, RUNS, all_json, from_json, has_ended, log_prefix, message, queue, run_key, scenario_path,
 };
 use crate::{cost, decisions, metrics};
 use runi_api::v1::Run;
@@ -54,8 +54,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
     let runs = barn.list_back(RUNS, "", ALL)?;
     let mut history = History::default();
     let mut rounds: BTreeSet<String> = BTreeSet::new();
-    for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
-        let Deployment { workspace, environment, scenarios, .. } = deployment?;
+    for Deployment { workspace, environment, scenarios, .. } in all_json(barn, DEPLOYMENTS)? {
         let paths = scenarios.iter().map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
         history.left.extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
     }
@@ -87,9 +86,7 @@ pub(crate) async fn tidy(cluster: &Cluster) -> Result<(), BarnError> {
             used.insert(from_json::<Applied>(&entry)?.artifact);
         }
     }
-    for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
-        used.insert(deployment?.artifact);
-    }
+    used.extend(all_json::<Deployment>(barn, DEPLOYMENTS)?.into_iter().map(|deployment| deployment.artifact));
     used.extend(crate::gitops::all(barn)?.into_iter().filter_map(|repository| Some(repository.progress?.accepted)));
     used.extend(queue(barn)?.into_iter().map(|(run, _)| run.artifact));
     for entry in barn.all(ARTIFACTS)? {

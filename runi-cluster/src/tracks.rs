@@ -108,7 +108,7 @@ impl Cluster {
         let (barn, path, summary) = (&self.barn, path_of(run), summarize(run));
         let (variables, waiting) = (variables_of(barn, run)?, format!("{UNCREDITED}{path}/"));
         // It must not overtake an earlier run, whose result would then count as the last one.
-        if barn.list(&waiting, "", 1)?.0.is_empty() {
+        if barn.list(&waiting, "", 1)?.is_empty() {
             if variables.is_empty() && !is_idle_after_move(barn, &path, &summary)? {
                 return add(barn, transaction, run, &summary, None);
             }

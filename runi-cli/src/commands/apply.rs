@@ -42,10 +42,7 @@ pub(super) fn exec(args: &ApplyArgs, global: &Global, shell: &Shell) -> Result<E
             let damaged = |_| CommandError::usage(format!("`{}` is not a plan", path.display())).hint("`runi plan --out FILE` writes one");
             Plan::decode(bytes.as_slice()).map_err(damaged)?
         }
-        None => match plan::make(&cluster, args.keep_drift, global, shell)? {
-            Ok(plan) => plan,
-            Err(exit) => return Ok(exit),
-        },
+        None => plan::make(&cluster, args.keep_drift, global, shell)?,
     };
     execute(&cluster, plan, args.remove, args.wait, shell)
 }

@@ -18,10 +18,7 @@ pub(crate) struct BuildArgs {
 }
 
 pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let artifact = match artifact::current(global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = artifact::current(global, shell)?;
     if args.format == DataFormat::Json {
         shell.print_json(&json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest() }))?;
     }

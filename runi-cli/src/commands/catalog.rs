@@ -79,8 +79,8 @@ fn find(cluster: &Cluster, name: &str, herd: Option<&str>, global: &Global) -> R
         [] if name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) => Ok(name.to_owned()),
         [] => {
             let near = nearest(name, datasets.iter().map(|dataset| dataset.place.as_str()));
-            let hint = near.map_or_else(|| "`runi catalog` lists your datasets".to_owned(), |near| format!("did you mean `{near}`?"));
-            Err(CommandError::usage(format!("no scenario of the cluster writes `{name}`, or you may not see it")).hint(hint))
+            let error = CommandError::usage(format!("no scenario of the cluster writes `{name}`, or you may not see it"));
+            Err(error.suggest(near, "`runi catalog` lists your datasets"))
         }
         several => Err(several.iter().fold(CommandError::usage(format!("{} datasets are at `{name}`", several.len())), |error, one| {
             error.hint(format!("`{}` is that of `{}` in `{}`", one.id, one.workspace, one.environment))

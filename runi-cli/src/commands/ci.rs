@@ -112,7 +112,7 @@ fn plan(report: &Report, tests: &[TestResult], global: &Global, shell: &Shell) -
     }
     // What has drifted is no part of the change.
     let made = Cluster::connect().and_then(|cluster| super::plan::make(&cluster, true, global, shell));
-    made.map_err(|error| error.message)?.map_err(|_| has_problems())
+    made.map_err(|error| if error.is_reported { has_problems() } else { error.message })
 }
 
 /// Prints the annotations of GitHub.

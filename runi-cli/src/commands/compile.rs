@@ -66,10 +66,7 @@ pub(super) fn exec(args: &CompileArgs, global: &Global, shell: &Shell) -> Result
     if args.interval.is_some() && !matches!(args.emit, Emit::Sql | Emit::Rust) {
         return Err(CommandError::usage("`--interval` only applies to SQL and Rust").hint("remove `--interval`"));
     }
-    let pipelines = match workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)? {
-        Ok((_, pipelines)) => pipelines,
-        Err(exit) => return Ok(exit),
-    };
+    let (_, pipelines) = workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)?;
     let graphs = || pipelines.iter().map(Graph::new).collect::<Vec<_>>();
     match args.emit {
         Emit::Plan => shell.print(&pipelines.iter().map(plan::render).collect::<Vec<_>>().join("\n")),

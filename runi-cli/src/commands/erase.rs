@@ -69,17 +69,12 @@ pub(super) fn work(erasure: &Erasure, site: &Site<'_>, done: &mut JobReport) -> 
     let shell = site.shell;
     // Programs can ask a cluster without this command.
     check_value(&erasure.value)?;
-    let (workspace, mut pipelines) = match site.select(&[])? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
+    let (workspace, mut pipelines) = site.select(&[])?;
     let (name, mut other_readers) = (&workspace.manifest().name, Vec::new());
     if let Some(job) = site.job {
         if !site.global.variables.is_empty() {
-            match (Site { global: &Global { variables: Vec::new(), ..site.global.clone() }, ..*site }).select(&[])? {
-                Ok((_, declared)) => pipelines = with_declared(pipelines, &declared),
-                Err(exit) => return Ok(exit),
-            }
+            let (_, declared) = Site { global: &Global { variables: Vec::new(), ..site.global.clone() }, ..*site }.select(&[])?;
+            pipelines = with_declared(pipelines, &declared);
         }
         (pipelines, other_readers) = pipelines.into_iter().partition(|pipeline| pipeline.herd_in(name) == job.herd);
     }
@@ -222,9 +217,7 @@ fn read_value(shell: &Shell) -> Result<String, CommandError> {
 fn explain(error: EraseError) -> CommandError {
     match error {
         EraseError::Unknown { what, name, known } => {
-            let hint = nearest(&name, &known)
-                .map_or_else(|| format!("use one of {}", quoted_list(&known)), |best| format!("did you mean `{best}`?"));
-            CommandError::usage(what).hint(hint)
+            CommandError::usage(what).suggest(nearest(&name, &known), format!("use one of {}", quoted_list(&known)))
         }
         EraseError::WrongType(ty) => CommandError::usage(format!("the value does not have the type of its field, {ty}")),
         EraseError::SeveralPeople(why) => CommandError::problems(format!("{why}, so they may be several people; nothing was erased"))

@@ -33,10 +33,7 @@ pub(crate) struct InspectArgs {
 }
 
 pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let artifact = match given_or_current(args.artifact.as_ref(), global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     if let Some(other) = &args.other {
         let other = Artifact::open(&in_directory(other, global))?;
         let diff = compare(&artifact, &other)?;

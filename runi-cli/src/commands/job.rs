@@ -68,7 +68,7 @@ pub(super) struct Site<'a> {
 
 impl Site<'_> {
     /// As [`workspace::select_pipelines`].
-    pub(super) fn select(&self, selectors: &[String]) -> Result<Result<(Workspace, Vec<Pipeline>), Exit>, CommandError> {
+    pub(super) fn select(&self, selectors: &[String]) -> Result<(Workspace, Vec<Pipeline>), CommandError> {
         workspace::select_pipelines(self.global, selectors, self.is_json, self.shell)
     }
 }
@@ -132,10 +132,7 @@ pub(super) fn place(workspace: &Workspace) -> String {
 pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let request = JOB.get().and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
     let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
-    let artifact = match artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
     let files: Arc<dyn FileTree> = Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
     let (global, recorder) = (Global { files: Some(files), ..global.clone() }, Shell::recording(request.quiet));
     let (site, mut report) = (Site { global: &global, shell: &recorder, is_json: request.json, job: Some(args) }, JobReport::default());
@@ -145,6 +142,9 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
     };
     let has_failed = done.is_err() || report.outcome.is_empty() || report.runs.iter().any(|run| run.error.is_some());
     let exit = done.unwrap_or_else(|error| {
+        if error.is_reported {
+            return error.exit;
+        }
         recorder.error(&error);
         // The message can repeat a part of the request.
         let code = error.code.map_or_else(|| "an error".to_owned(), |code| format!("the error {code}"));

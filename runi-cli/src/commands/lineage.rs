@@ -40,10 +40,7 @@ pub(crate) enum LineageFormat {
 
 pub(super) fn exec(args: &LineageArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == LineageFormat::Json;
-    let mut pipelines = match workspace::select_pipelines(global, &args.scenarios, is_json, shell)? {
-        Ok((_, pipelines)) => pipelines,
-        Err(exit) => return Ok(exit),
-    };
+    let (_, mut pipelines) = workspace::select_pipelines(global, &args.scenarios, is_json, shell)?;
     if let Some(name) = &args.impact {
         return impact(name, &pipelines, args.format, shell);
     }
@@ -98,6 +95,5 @@ fn unknown_column(name: &str, pipelines: &[Pipeline]) -> CommandError {
         known.extend(dataset.columns.iter().map(|column| format!("{of}{}", column.name)));
     }
     let near = nearest(name, known.iter().map(String::as_str));
-    let hint = near.map_or_else(|| "`runi lineage` lists the columns".to_owned(), |near| format!("did you mean `{near}`?"));
-    CommandError::usage(format!("no source or sink has a column `{name}`")).hint(hint)
+    CommandError::usage(format!("no source or sink has a column `{name}`")).suggest(near, "`runi lineage` lists the columns")
 }

@@ -24,10 +24,7 @@ pub(crate) struct PackArgs {
 }
 
 pub(super) fn exec(args: &PackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let artifact = match given_or_current(args.artifact.as_ref(), global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     let version = artifact.version().map_or_else(String::new, |version| format!("-{version}"));
     let out = args.out.clone().unwrap_or_else(|| format!("{}{version}.tar", slug(artifact.name())).into());
     let path = global.directory().join(&out);

@@ -35,10 +35,7 @@ pub(crate) struct PlanArgs {
 
 pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
-    let plan = match make(&cluster, args.keep_drift, global, shell)? {
-        Ok(plan) => plan,
-        Err(exit) => return Ok(exit),
-    };
+    let plan = make(&cluster, args.keep_drift, global, shell)?;
     match args.format {
         DataFormat::Human => print(&plan, shell),
         DataFormat::Json => shell.print_json(&runi_api::json::value(&plan))?,
@@ -57,18 +54,14 @@ pub(super) fn print(plan: &Plan, shell: &Shell) {
     shell.status(Tone::Good, "Planned", &format!("{changes} for `{}` in `{}`; {unchanged} unchanged", plan.workspace, plan.environment));
 }
 
-/// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the cluster. If there are errors, prints them and returns
-/// the exit code.
-pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: &Shell) -> Result<Result<Plan, Exit>, CommandError> {
-    let artifact = match artifact::current(global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(Err(exit)),
-    };
+/// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the cluster. Prints errors before it fails.
+pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: &Shell) -> Result<Plan, CommandError> {
+    let artifact = artifact::current(global, shell)?;
     let environment = global.env.clone().unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned());
     let request = MakePlanRequest { artifact: artifact.digest().to_string(), environment, keep_drift };
     // The cluster has accepted the same artifact before, with its signatures.
     if let Some(plan) = cluster.find(shell, async |client| client.make_plan(request.clone()).await)? {
-        return Ok(Ok(plan));
+        return Ok(plan);
     }
     let key = cluster.login().signing_key()?;
     let owner = KeyOwner::Key { public: key.public().to_base64() };
@@ -81,12 +74,13 @@ pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: 
         today: crate::comparison::today(),
     };
     if !verify(&artifact, &trust).passed() {
-        match test_and_sign(&artifact, &Signer::Key(key), global, shell)? {
+        match test_and_sign(&artifact, &Signer::Key(key), global, shell) {
             Ok(passed) => shell.status(Tone::Good, "Signed", &format!("{}; {} passed", artifact::name(&artifact), plural(passed, "test"))),
-            Err(exit) => {
+            Err(error) if error.is_reported => {
                 shell.status(Tone::Bad, "Stopped", "before the change; the cluster runs what it ran before");
-                return Ok(Err(exit));
+                return Err(error);
             }
+            Err(error) => return Err(error),
         }
     }
     let upload = UploadArtifactRequest { archive: artifact.pack()?.into() };
@@ -96,5 +90,5 @@ pub(super) fn make(cluster: &Cluster, keep_drift: bool, global: &Global, shell: 
         return Err(CommandError::problems(message).hint("divide the workspace into smaller ones"));
     }
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
-    cluster.call_and_warn(shell, async |client| client.make_plan(request.clone()).await).map(Ok)
+    cluster.call_and_warn(shell, async |client| client.make_plan(request.clone()).await)
 }

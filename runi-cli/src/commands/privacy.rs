@@ -31,10 +31,7 @@ pub(crate) enum PrivacyFormat {
 
 pub(super) fn exec(args: &PrivacyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == PrivacyFormat::Json;
-    let (mut workspace, pipelines) = match workspace::select_pipelines(global, &[], is_json, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
+    let (mut workspace, pipelines) = workspace::select_pipelines(global, &[], is_json, shell)?;
     let checked = workspace.check(workspace::engine)?;
     let report = PrivacyReport::new(&workspace, &pipelines, &checked, comparison::today());
     match args.format {

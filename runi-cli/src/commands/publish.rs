@@ -54,10 +54,7 @@ pub(super) fn exec(args: &PublishArgs, global: &Global, shell: &Shell) -> Result
     let Some(version) = manifest.version else {
         return Err(CommandError::usage("the workspace has no version").hint("add `version = \"0.1.0\"` under `[workspace]` in Runi.toml"));
     };
-    let artifact = match artifact::current(global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = artifact::current(global, shell)?;
     // All reasons at once: who has to change the version also has to sign again.
     let trust = artifact::trust(None, global)?;
     let verification = verify(&artifact, &trust);

@@ -75,10 +75,7 @@ pub(super) fn exec(args: &ReplayArgs, global: &Global, shell: &Shell) -> Result<
 /// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it exports.
 pub(super) fn work(request: &api::Replay, site: &Site<'_>, done: &mut JobReport) -> Result<Exit, CommandError> {
     let (shell, action) = (site.shell, request.action());
-    let (workspace, pipelines) = match site.select(std::slice::from_ref(&request.scenario))? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
+    let (workspace, pipelines) = site.select(std::slice::from_ref(&request.scenario))?;
     let [pipeline] = pipelines.as_slice() else {
         let selected = plural(pipelines.len() as u64, "scenario");
         return Err(CommandError::usage(format!("`{}` selects {selected}", request.scenario)).hint("name one scenario"));

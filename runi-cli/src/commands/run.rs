@@ -94,18 +94,13 @@ const NOT_RUN_SHOWN: usize = 5;
 pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == DataFormat::Json;
     check_threads()?;
-    let artifact = match &args.artifact {
-        Some(reference) => match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
-            Ok(artifact) => {
-                shell.status(Tone::Note, "Using", &format!("the artifact {}", artifact::name(&artifact)));
-                Some(artifact)
-            }
-            Err(exit) => return Ok(exit),
-        },
-        None => None,
-    };
+    let artifact =
+        args.artifact.as_ref().map(|reference| artifact::open_verified(reference, args.policy.as_deref(), global, shell)).transpose()?;
     let files = match &artifact {
-        Some(artifact) => Some(Arc::new(ArtifactTree::new(artifact.files()?, global.directory())) as Arc<dyn FileTree>),
+        Some(artifact) => {
+            shell.status(Tone::Note, "Using", &format!("the artifact {}", artifact::name(artifact)));
+            Some(Arc::new(ArtifactTree::new(artifact.files()?, global.directory())) as Arc<dyn FileTree>)
+        }
         None => None,
     };
     let global = &Global { files, ..global.clone() };
@@ -323,9 +318,9 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
     }
     for (slug, output) in &swept.publishes.refused {
         if let Some(message) = output.reason.message() {
-            let message = format!("`{}` {message}", output.path);
-            let hints = vec![format!("`runi run {slug}` writes it again")];
-            shell.error(&CommandError { exit: Exit::Refused, code: Some(OUTPUT_REFUSED.id.to_owned()), message, hints });
+            let error =
+                CommandError::new(Exit::Refused, format!("`{}` {message}", output.path)).hint(format!("`runi run {slug}` writes it again"));
+            shell.error(&CommandError { code: Some(OUTPUT_REFUSED.id.to_owned()), ..error });
         }
     }
     if swept.files > 0 {

@@ -67,7 +67,8 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
         records.retain(|record| record.slug == *wanted || record.scenario == *wanted || record.run_id.starts_with(wanted.as_str()));
         // In JSON, an empty list is a valid result.
         if records.is_empty() && !known.is_empty() && args.format == DataFormat::Human {
-            return Err(unknown_scenario(wanted, &known));
+            let error = CommandError::usage(format!("the log has no run of `{wanted}`"));
+            return Err(error.suggest(nearest(wanted, &known), format!("the log has runs of {}", quoted(&known))));
         }
     }
     if args.format == DataFormat::Human && has_gaps(&records, global.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT)) {
@@ -111,14 +112,6 @@ fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
         shell.print(&format!("log.jsonl:{}: {}", problem.line, problem.message));
     }
     Ok(Exit::Differences)
-}
-
-fn unknown_scenario(wanted: &str, known: &BTreeSet<String>) -> CommandError {
-    let hint = match nearest(wanted, known.iter().map(String::as_str)) {
-        Some(near) => format!("did you mean `{near}`?"),
-        None => format!("the log has runs of {}", quoted(known.iter())),
-    };
-    CommandError::usage(format!("the log has no run of `{wanted}`")).hint(hint)
 }
 
 /// How a run ended, and what is special about it.

@@ -35,10 +35,7 @@ pub(crate) enum SbomFormat {
 impl SbomCommand {
     pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
         let Self::Export(args) = self;
-        let artifact = match given_or_current(args.artifact.as_ref(), global, shell)? {
-            Ok(artifact) => artifact,
-            Err(exit) => return Ok(exit),
-        };
+        let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
         let layer = match args.format {
             SbomFormat::Cyclonedx => "sbom.cdx.json",
             SbomFormat::Spdx => "sbom.spdx.json",

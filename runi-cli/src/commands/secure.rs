@@ -40,10 +40,7 @@ pub(crate) struct SecureArgs {
 }
 
 pub(super) fn exec(args: &SecureArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let artifact = match given_or_current(args.artifact.as_ref(), global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     let advisories = args.db.as_ref().map(|path| Advisories::read(&global.directory().join(path))).transpose()?;
     if let Some(advisories) = &advisories {
         let newest = advisories.newest(today()).map_or_else(|| "none".to_owned(), |date| date.to_string());

@@ -54,10 +54,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let is_json = args.format == RowFormat::Json;
     let (scenario, step) = args.step.rsplit_once('.').map_or((None, args.step.as_str()), |(scenario, step)| (Some(scenario), step));
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
-    let (workspace, pipelines) = match workspace::select_pipelines(global, &selectors, is_json, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
+    let (workspace, pipelines) = workspace::select_pipelines(global, &selectors, is_json, shell)?;
     let (pipeline, at) = find(&pipelines, step, args.output)?;
     let interval = IntervalArgs { start: args.start, end: args.start };
     let intervals = pipeline.interval.map(|unit| interval.intervals(unit, comparison::now())).transpose()?;
@@ -138,10 +135,7 @@ fn find<'p>(pipelines: &'p [Pipeline], step: &str, is_output: bool) -> Result<(&
             if !is_output && pipelines.iter().flat_map(|pipeline| &pipeline.sinks).any(|sink| sink.name == step) {
                 return Err(error.hint(format!("`{step}` is a sink; add `--output` to read what it has written")));
             }
-            Err(match nearest(step, pipelines.iter().flat_map(names)) {
-                Some(similar) => error.hint(format!("did you mean `{similar}`?")),
-                None => error.hint(format!("`runi compile --emit plan` lists all {all}")),
-            })
+            Err(error.suggest(nearest(step, pipelines.iter().flat_map(names)), format!("`runi compile --emit plan` lists all {all}")))
         }
         several => {
             let names: Vec<String> = several.iter().map(|(pipeline, _)| format!("`{}.{step}`", pipeline.slug)).collect();

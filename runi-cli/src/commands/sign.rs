@@ -43,10 +43,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
             require_known(&artifact, global, shell)?;
             artifact
         }
-        None => match artifact::current(global, shell)? {
-            Ok(artifact) => artifact,
-            Err(exit) => return Ok(exit),
-        },
+        None => artifact::current(global, shell)?,
     };
     // A missing artifact should be known before the tests run, too.
     let trust = artifact::trust(None, global)?;
@@ -55,10 +52,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
         None => published_before(&artifact, &trust, global, shell)?,
     };
     let changes = before.map(|before| changes(&before, &artifact)).transpose()?;
-    let passed = match test_and_sign(&artifact, &key, global, shell)? {
-        Ok(passed) => passed,
-        Err(exit) => return Ok(exit),
-    };
+    let passed = test_and_sign(&artifact, &key, global, shell)?;
     if let Some(changes) = changes {
         artifact.attach(&changes.statement(&artifact)?, &key)?;
         let (tone, verdict) = if changes.denied { (Tone::Warn, "a change is denied") } else { (Tone::Note, "no change is denied") };
@@ -77,17 +71,14 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one fails, prints it and returns the exit code.
-pub(super) fn test_and_sign(artifact: &Artifact, key: &Signer, global: &Global, shell: &Shell) -> Result<Result<u64, Exit>, CommandError> {
-    let results = match super::test::test_artifact(artifact, global, shell)? {
-        Ok(results) => results,
-        Err(exit) => return Ok(Err(exit)),
-    };
+/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does not pass, prints it and fails.
+pub(super) fn test_and_sign(artifact: &Artifact, key: &Signer, global: &Global, shell: &Shell) -> Result<u64, CommandError> {
+    let results = super::test::test_artifact(artifact, global, shell)?;
     let (passed, failed): (Vec<&TestResult>, Vec<&TestResult>) = results.iter().partition(|result| result.is_ok());
     if !failed.is_empty() {
         failed.iter().for_each(|result| shell.print(&result.to_text()));
         shell.status(Tone::Bad, "Stopped", &format!("without a signature: {} failed", plural(failed.len() as u64, "test")));
-        return Ok(Err(Exit::Problems));
+        return Err(CommandError::reported(Exit::Problems));
     }
     let tests = TestResults {
         passed_tests: passed
@@ -99,16 +90,17 @@ pub(super) fn test_and_sign(artifact: &Artifact, key: &Signer, global: &Global, 
     };
     artifact.attach(&provenance().statement(artifact)?, key)?;
     artifact.attach(&tests.statement(artifact), key)?;
-    Ok(Ok(passed.len() as u64))
+    Ok(passed.len() as u64)
 }
 
 /// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own files must give the same artifact.
 fn require_known(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<(), CommandError> {
     let trust = artifact::trust(None, global)?.any_statement();
-    if verify(artifact, &trust).passed()
-        || artifact::comes_from_its_commit(artifact, global)?
-        || artifact::current(global, shell)?.is_ok_and(|own| own.digest() == artifact.digest())
-    {
+    let is_current = || match artifact::current(global, shell) {
+        Err(error) if error.is_reported => Ok(false),
+        current => current.map(|own| own.digest() == artifact.digest()),
+    };
+    if verify(artifact, &trust).passed() || artifact::comes_from_its_commit(artifact, global)? || is_current()? {
         return Ok(());
     }
     let message = format!("{} has no valid signature, and no commit of this branch gives the same bytes", name(artifact));

@@ -10,7 +10,7 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::sink::{Claims, FormatWriter, SinkSpec};
 use runi_engine::source::SourceSpec;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::Workspace;
 use runi_model::glob;
 use runi_model::ir::{Location, WriteMode};
 use runi_test::synth::{Generator, LOCALES, Locale, Options, Profile, SynthError, Violations};
@@ -74,35 +74,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         return Ok(workspace::exit_code(&report, false));
     }
-    match generate(args, global, &workspace, &report, shell) {
-        Ok(()) => Ok(Exit::Ok),
-        Err(Failure::Command(error)) => Err(error),
-        Err(Failure::Synth(SynthError::Engine(error))) => Err(error.into()),
-        Err(Failure::Synth(SynthError::Contract(problem))) => {
-            diagnostic::print(&[workspace.resolve(*problem)], &|path| workspace.text(path).map(|text| text.to_string()), shell);
-            Ok(Exit::Problems)
-        }
-    }
-}
-
-enum Failure {
-    Command(CommandError),
-    Synth(SynthError),
-}
-
-impl From<CommandError> for Failure {
-    fn from(error: CommandError) -> Self {
-        Self::Command(error)
-    }
-}
-
-impl From<SynthError> for Failure {
-    fn from(error: SynthError) -> Self {
-        Self::Synth(error)
-    }
-}
-
-fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &Report, shell: &Shell) -> Result<(), Failure> {
+    let failed = |error| explain(error, &workspace, shell);
     let out = global.directory().join(&args.out);
     let location =
         Location::from_path(&*args.out).filter(|location| !location.format.is_table() && !location.is_shaped()).ok_or_else(|| {
@@ -119,20 +91,17 @@ fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &R
         let location = workspace::data_location(global, file, None)?;
         if is_part_of(&std::path::absolute(&out).map_err(CommandError::io("use", &out))?, Path::new(&location.path)) {
             return Err(CommandError::usage(format!("`--out` would change the real data in `{file}`"))
-                .hint("write to a file that `--like` does not read")
-                .into());
+                .hint("write to a file that `--like` does not read"));
         }
         let source = SourceSpec { name: file, location: &location, contract: None, root: &root, read_before: None, needed: &[], key: None };
-        for entry in contract::select(workspace, report, Some(name))? {
-            options.like.insert(
-                name.to_owned(),
-                Profile::learn(&entry.binding.contract, &contracts, &workspace::connectors(workspace, &root), &source)?,
-            );
+        for entry in contract::select(&workspace, &report, Some(name))? {
+            let profile = Profile::learn(&entry.binding.contract, &contracts, &workspace::connectors(&workspace, &root), &source);
+            options.like.insert(name.to_owned(), profile.map_err(failed)?);
         }
     }
-    let generator = Generator::new(&args.contract, &contracts, &options)?;
-    let violations = args.violations.then(|| generator.violations()).transpose()?;
-    write(&generator, args, violations.as_ref(), &location, &out)?;
+    let generator = Generator::new(&args.contract, &contracts, &options).map_err(failed)?;
+    let violations = args.violations.then(|| generator.violations()).transpose().map_err(failed)?;
+    write(&generator, args, violations.as_ref(), &location, &out, failed)?;
 
     shell.status(Tone::Good, "Wrote", &format!("{} to {}", plural(args.rows, "row"), args.out));
     for (target, rows) in generator.targets() {
@@ -150,7 +119,18 @@ fn generate(args: &SynthArgs, global: &Global, workspace: &Workspace, report: &R
         }
         shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
     }
-    Ok(())
+    Ok(Exit::Ok)
+}
+
+/// Prints a problem of a contract with its places.
+fn explain(error: SynthError, workspace: &Workspace, shell: &Shell) -> CommandError {
+    match error {
+        SynthError::Engine(error) => error.into(),
+        SynthError::Contract(problem) => {
+            diagnostic::print(&[workspace.resolve(*problem)], &|path| workspace.text(path).map(|text| text.to_string()), shell);
+            CommandError::reported(Exit::Problems)
+        }
+    }
 }
 
 /// Whether a file, a directory or a pattern includes `out`, now or once it is written. Both paths are absolute.
@@ -194,7 +174,8 @@ fn write(
     violations: Option<&Violations>,
     location: &Location,
     out: &Path,
-) -> Result<(), Failure> {
+    failed: impl Fn(SynthError) -> CommandError,
+) -> Result<(), CommandError> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).map_err(CommandError::io("create", folder))?;
     // Unlike the usual temporary file, this one has the permissions of any new file.
@@ -218,9 +199,9 @@ fn write(
         interrupt: Arc::default(),
         claims: Claims::default(),
     };
-    let mut writer = FormatWriter::new(&spec, out, file).map_err(CommandError::from)?;
+    let mut writer = FormatWriter::new(&spec, out, file)?;
     let last = violations.map(|violations| &violations.rows);
-    generator.stream(args.rows - last.map_or(0, |rows| rows.num_rows() as u64), |batch| writer.write(batch))?;
-    last.map_or(Ok(()), |rows| writer.write(rows)).and_then(|()| writer.finish()).map_err(CommandError::from)?;
-    Ok(staged.persist(out).map_err(|error| CommandError::io("write", out)(error.error))?)
+    generator.stream(args.rows - last.map_or(0, |rows| rows.num_rows() as u64), |batch| writer.write(batch)).map_err(failed)?;
+    last.map_or(Ok(()), |rows| writer.write(rows)).and_then(|()| writer.finish())?;
+    staged.persist(out).map_err(|error| CommandError::io("write", out)(error.error))
 }

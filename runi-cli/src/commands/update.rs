@@ -34,10 +34,7 @@ pub(super) fn exec(args: &UpdateArgs, global: &Global, shell: &Shell) -> Result<
     let manifest = Workspace::with_tree(Arc::new(WorkingCopy::new(&root)), None)?.manifest().clone();
     if let Some(unknown) = args.names.iter().find(|name| !manifest.packages.contains_key(*name)) {
         let error = CommandError::usage(format!("`Runi.toml` has no package `{unknown}`"));
-        return Err(match nearest(unknown, manifest.packages.keys().map(String::as_str)) {
-            Some(near) => error.hint(format!("did you mean `{near}`?")),
-            None => error.hint(format!("add it with `runi add {unknown} --git URL`")),
-        });
+        return Err(error.suggest(nearest(unknown, manifest.packages.keys()), format!("add it with `runi add {unknown} --git URL`")));
     }
     let lock = packages::read_lock(&root)?;
     let mut exit = Exit::Ok;

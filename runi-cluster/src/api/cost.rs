@@ -49,7 +49,7 @@ fn lines(
     let mut after = format!("{USED}{}", request.from);
     let named = |is_named: bool, name: &str| if is_named { name.to_owned() } else { String::new() };
     let (has_scenarios, has_datasets) = (request.by() != Level::Herd, request.by() == Level::Dataset);
-    'days: while let entries @ [.., last] = barn.list(USED, &after, PAGE)?.0.as_slice() {
+    'days: while let entries @ [.., last] = barn.list(USED, &after, PAGE)?.as_slice() {
         after.clone_from(&last.key);
         for entry in entries {
             let day = entry.key.split('/').nth(1).unwrap_or_default();

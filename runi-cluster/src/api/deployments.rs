@@ -13,7 +13,7 @@ use crate::cluster::encode;
 use crate::deployment::{Declared, Deployed, Deployment, Fetched, Release};
 use crate::drift::{self, retired, undeclared_herds};
 use crate::metadata;
-use crate::records::{self, deployment_key, from_json, herd_key, json, latest_key, overrides_key, paused_key, release_prefix};
+use crate::records::{self, all_json, deployment_key, from_json, herd_key, json, overrides_key, paused_key, release_prefix};
 use crate::roles::StoredHerd;
 use crate::runs::new_runs;
 use crate::streams::Service;
@@ -329,10 +329,8 @@ impl ClusterService {
         let workspace = request.into_inner().workspace;
         let barn = &self.0.barn;
         barn.catch_up().await?;
-        let entries = barn.all(records::DEPLOYMENTS)?;
         let mut scenarios = Vec::new();
-        for deployment in entries.iter().map(from_json::<Deployment>) {
-            let deployment = deployment?;
+        for deployment in all_json::<Deployment>(barn, records::DEPLOYMENTS)? {
             if !workspace.is_empty() && deployment.workspace != workspace {
                 continue;
             }
@@ -340,25 +338,17 @@ impl ClusterService {
                 if !self.can(&caller, Permission::ReadRuns, &deployed.herd)? {
                     continue;
                 }
-                let run = Run {
-                    workspace: deployment.workspace.clone(),
-                    environment: deployment.environment.clone(),
-                    scenario: name.clone(),
-                    ..Run::default()
-                };
-                let latest = barn.get(&latest_key(&run))?;
-                let latest = latest.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
-                let last_run = latest.map(|id| records::run(barn, &id)).transpose()?.flatten();
+                let (last_run, _) = records::latest_run(barn, &deployment.workspace, &deployment.environment, name)?;
                 let service = deployed.is_service().then(|| Service::of(barn, &deployment, name)).transpose()?;
                 scenarios.push(api::Scenario {
                     restart: service.as_ref().and_then(Service::restart),
                     paused_by: service.and_then(|service| service.paused_by).unwrap_or_default(),
-                    workspace: run.workspace,
-                    environment: run.environment,
-                    name: run.scenario,
+                    workspace: deployment.workspace.clone(),
+                    environment: deployment.environment.clone(),
+                    name: name.clone(),
                     herd: deployed.herd.clone(),
                     artifact: deployment.artifact.clone(),
-                    last_run: last_run.map(|(run, _)| run),
+                    last_run,
                 });
             }
         }

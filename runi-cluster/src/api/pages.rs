@@ -7,7 +7,7 @@ use crate::artifacts::blocking;
 use crate::catalog::outcomes;
 use crate::metadata;
 use crate::overrides::{variables, variables_of};
-use crate::records::{self, HERDS, from_json};
+use crate::records::{self, HERDS, all_json};
 use crate::roles::StoredHerd;
 use crate::runs::{reserved, seconds_now};
 use crate::schedules;
@@ -173,8 +173,7 @@ impl View {
         // No file declares the herd of scenarios that name none.
         let mut rows: BTreeMap<String, HerdRow> =
             self.runs.iter().map(|name| (name.clone(), HerdRow { name: name.clone(), ..HerdRow::default() })).collect();
-        for entry in barn.all(HERDS)? {
-            let StoredHerd { herd, .. } = from_json(&entry)?;
+        for StoredHerd { herd, .. } in all_json(barn, HERDS)? {
             if self.service.can(&self.caller, Permission::ReadRuns, &herd.name)? {
                 let (cpu_milli, memory) = (herd.quotas.cpu_milli.unwrap_or_default(), herd.quotas.memory_bytes.unwrap_or_default());
                 let roles = herd.roles.into_iter().map(|(name, role)| (name, role.members)).collect();

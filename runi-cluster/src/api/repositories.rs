@@ -10,7 +10,7 @@ use crate::barn::Transaction;
 use crate::deployment::Deployment;
 use crate::drift::retired;
 use crate::gitops::{self, check_settings, short};
-use crate::records::{ACCOUNTS, HERDS, deployment_key, from_json, json, repository_key, secret_key};
+use crate::records::{ACCOUNTS, HERDS, all_json, deployment_key, json, repository_key, secret_key};
 use crate::roles::StoredHerd;
 use prost::Message;
 use runi_api::v1::{self as api, Progress, Repository};
@@ -41,8 +41,7 @@ impl ClusterService {
     /// The herds that a commit can change at the moment. Before the first one, this is the herd with the name of the workspace.
     fn herds_of_workspace(&self, repository: &Repository) -> Result<BTreeSet<String>, Status> {
         let Repository { workspace, environment, .. } = repository;
-        let entries = self.0.barn.all(HERDS)?;
-        let stored = entries.iter().map(from_json::<StoredHerd>).collect::<Result<Vec<_>, _>>()?;
+        let stored = all_json::<StoredHerd>(&self.0.barn, HERDS)?;
         let is_own = |stored: &StoredHerd| stored.workspace == *workspace && *stored != retired(workspace, &stored.herd.name);
         let mut herds: BTreeSet<String> = stored.into_iter().filter(is_own).map(|stored| stored.herd.name).collect();
         // Scenarios can be in a herd that no file declares.

@@ -18,7 +18,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use runi_api::v1::run::State;
-use runi_api::v1::{self as api, Order, Run, order};
+use runi_api::v1::{self as api, Run};
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
 use runi_telemetry::Work;
@@ -320,8 +320,7 @@ impl ClusterService {
             }
             if self.0.commit_run(transaction, &run, Work::default()).await? {
                 if run.state() == State::Running {
-                    let attempt = api::Attempt { run: run.id.clone(), number: run.attempt };
-                    self.0.agents.send(&run.agent, Order { order: Some(order::Order::Cancel(attempt)) });
+                    self.0.agents.cancel(&run);
                 }
                 return Ok(Response::new(run));
             }
@@ -350,7 +349,7 @@ impl ClusterService {
                     let (run, _) = service.known_run(&id, &caller)?;
                     service.0.require(&caller, Permission::ReadLogs, &run.herd).await?;
                     let has_ended = !follow || has_ended(&run);
-                    let (entries, _) = service.0.barn.list(&log_prefix(&id), &after, LOG_PARTS)?;
+                    let entries = service.0.barn.list(&log_prefix(&id), &after, LOG_PARTS)?;
                     let is_last = has_ended && entries.len() < LOG_PARTS;
                     if let Some(last) = entries.last() {
                         let text = entries.iter().map(|entry| String::from_utf8_lossy(&entry.value)).collect();

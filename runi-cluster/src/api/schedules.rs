@@ -7,7 +7,7 @@ use crate::audit::record_for;
 use crate::barn::Transaction;
 use crate::cluster::encode;
 use crate::deployment::Deployment;
-use crate::records::{DEPLOYMENTS, deployment_key, from_json, json, paused_key, schedule_prefix};
+use crate::records::{DEPLOYMENTS, all_json, deployment_key, json, paused_key, schedule_prefix};
 use crate::runs::seconds_now;
 use crate::schedules::{State, describe};
 use crate::streams;
@@ -24,8 +24,7 @@ impl ClusterService {
         let barn = &self.0.barn;
         barn.catch_up().await?;
         let mut schedules = Vec::new();
-        for deployment in barn.all(DEPLOYMENTS)?.iter().map(from_json::<Deployment>) {
-            let deployment = deployment?;
+        for deployment in all_json::<Deployment>(barn, DEPLOYMENTS)? {
             if workspace.is_empty() || deployment.workspace == workspace {
                 schedules.extend(describe(barn, &deployment, seconds_now())?);
                 schedules.extend(streams::describe(barn, &deployment)?);

@@ -4,7 +4,7 @@ use super::people::ClusterService;
 use crate::access::Caller;
 use crate::deployment::Deployment;
 use crate::metrics::declared_herds;
-use crate::records::{DEPLOYMENTS, from_json};
+use crate::records::{DEPLOYMENTS, all_json};
 use crate::secrets::secret_scope;
 use runi_api::WARNING;
 use runi_lang::workspace::Permission;
@@ -56,8 +56,8 @@ impl ClusterService {
             return Ok(Warnings::default());
         }
         // No file declares the herd of scenarios that name none.
-        for entry in self.0.barn.all(DEPLOYMENTS)? {
-            known.extend(from_json::<Deployment>(&entry)?.scenarios.into_values().map(|deployed| deployed.herd));
+        for deployment in all_json::<Deployment>(&self.0.barn, DEPLOYMENTS)? {
+            known.extend(deployment.scenarios.into_values().map(|deployed| deployed.herd));
         }
         known.retain(is_visible);
         let seen = if caller.is_admin { "" } else { " that you can see" };

@@ -173,7 +173,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn keys(barn: &Barn) -> Vec<String> {
-        barn.list("k/", "", 1000).unwrap().0.into_iter().map(|entry| entry.key).collect()
+        barn.list("k/", "", 1000).unwrap().into_iter().map(|entry| entry.key).collect()
     }
 
     fn leased(lease: &str, until: SystemTime, keys: &[&str]) -> Transaction {
@@ -205,7 +205,7 @@ mod tests {
             assert_eq!(keys(&barn), ["k/3", "k/4", "k/5"]);
             commit(Transaction::default().revoke("ab")).await;
             assert_eq!(keys(&barn), ["k/3"]);
-            assert_eq!(barn.list("lease/", "", 10).unwrap().0, []);
+            assert_eq!(barn.list("lease/", "", 10).unwrap(), []);
             barn.close().await;
         });
     }

@@ -255,11 +255,11 @@ impl Barn {
         Ok(self.state.get(key)?)
     }
 
-    /// The entries whose keys begin with `prefix` and come after `after`, in the order of their keys, and the revision of the state.
+    /// The entries whose keys begin with `prefix` and come after `after`, in the order of their keys.
     ///
     /// # Errors
     /// When the state cannot be read.
-    pub(crate) fn list(&self, prefix: &str, after: &str, limit: usize) -> Result<(Vec<Entry>, u64), BarnError> {
+    pub(crate) fn list(&self, prefix: &str, after: &str, limit: usize) -> Result<Vec<Entry>, BarnError> {
         Ok(self.state.list(prefix, after, limit)?)
     }
 
@@ -268,7 +268,7 @@ impl Barn {
     /// # Errors
     /// When the state cannot be read.
     pub(crate) fn all(&self, prefix: &str) -> Result<Vec<Entry>, BarnError> {
-        Ok(self.list(prefix, "", usize::MAX)?.0)
+        self.list(prefix, "", usize::MAX)
     }
 
     /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty `before` stands for the end.

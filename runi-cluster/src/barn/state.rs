@@ -98,14 +98,11 @@ impl State {
         entry(&values, key)
     }
 
-    /// The entries whose keys begin with `prefix` and come after `after`, and the revision of the state.
-    pub(super) fn list(&self, prefix: &str, after: &str, limit: usize) -> io::Result<(Vec<Entry>, u64)> {
-        let read = self.database.begin_read().map_err(other)?;
-        let position = read_position(&read.open_table(POSITION).map_err(other)?)?;
-        let values = read.open_table(VALUES).map_err(other)?;
+    /// The entries whose keys begin with `prefix` and come after `after`.
+    pub(super) fn list(&self, prefix: &str, after: &str, limit: usize) -> io::Result<Vec<Entry>> {
+        let values = self.database.begin_read().map_err(other)?.open_table(VALUES).map_err(other)?;
         let start = if after > prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
-        let range = values.range((start, Bound::Unbounded)).map_err(other)?;
-        Ok((entries_with(prefix, range, limit)?, position.revision))
+        entries_with(prefix, values.range((start, Bound::Unbounded)).map_err(other)?, limit)
     }
 
     /// The entries whose keys begin with `prefix` and come before `before`, last first. An empty `before` stands for the end.

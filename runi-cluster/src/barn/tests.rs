@@ -63,9 +63,9 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
         let barn = open(directory.path()).await;
         barn.catch_up().await.unwrap();
         let keys = |entries: Vec<super::Entry>| entries.into_iter().map(|entry| entry.key).collect::<Vec<_>>();
-        let (entries, revision) = barn.list("a/", "", 10).unwrap();
+        let (entries, revision) = (barn.list("a/", "", 10).unwrap(), barn.revision().unwrap());
         assert_eq!((keys(entries), revision), (vec!["a/1".to_owned(), "a/2".to_owned()], 2));
-        assert_eq!(keys(barn.list("a/", "a/1", 10).unwrap().0), ["a/2"]);
+        assert_eq!(keys(barn.list("a/", "a/1", 10).unwrap()), ["a/2"]);
         assert_eq!(keys(barn.list_back("a/", "", 10).unwrap()), ["a/2", "a/1"]);
         assert_eq!(keys(barn.list_back("a/", "a/2", 10).unwrap()), ["a/1"]);
         assert_eq!(barn.get("a/1").unwrap().unwrap().value, b"new");

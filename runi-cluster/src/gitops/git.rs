@@ -3,6 +3,7 @@
 //! Git only downloads objects into a new, bare repository. Nothing is checked out, so no hook, filter, link or submodule takes effect. It reads no
 //! configuration of the machine, speaks only the protocol of the address, and follows no redirect.
 
+use crate::oidc::is_secure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use runi_api::v1::Repository;
@@ -13,7 +14,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
-use url::{Host, Url};
+use url::Url;
 use zeroize::Zeroizing;
 
 /// The directory of the objects, below that of a build.
@@ -57,12 +58,7 @@ pub(crate) fn check_settings(repository: &Repository) -> Result<(), String> {
     let wrong =
         || "the address of a repository looks like `https://github.com/acme/orders.git`; members use no paths and no SSH".to_owned();
     let parsed = Url::parse(url).map_err(|_| wrong())?;
-    let is_local = match parsed.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        host => host == Some(Host::Domain("localhost")),
-    };
-    if !(parsed.scheme() == "https" || parsed.scheme() == "http" && is_local) {
+    if !is_secure(url) {
         return Err(wrong());
     }
     if !parsed.username().is_empty() || parsed.password().is_some() || parsed.query().is_some() || parsed.fragment().is_some() {

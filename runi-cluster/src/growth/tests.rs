@@ -5,16 +5,9 @@ use crate::scheduler::{Amount, Request};
 
 fn need(herd: &str, size: u64, executors: &[u64]) -> Need {
     let executors = executors.iter().map(|size| Amount(*size, *size)).collect();
-    Need {
-        request: Request {
-            run: format!("{herd} {size}"),
-            herd: herd.to_owned(),
-            needs: Amount(size, size),
-            executors,
-            lost_agents: Vec::new(),
-        },
-        herd: None,
-    }
+    let request =
+        Request { run: format!("{herd} {size}"), herd: herd.to_owned(), needs: Amount(size, size), executors, ..Request::default() };
+    Need { request, herd: None }
 }
 
 #[test]

@@ -71,7 +71,7 @@ struct Share {
 }
 
 /// A run that could start now.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub run: String,
     pub herd: String,

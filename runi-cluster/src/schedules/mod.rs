@@ -19,7 +19,7 @@ use crate::records::{latest_key, put_run, run_key, schedule_prefix};
 use crate::runs::{cancel, seconds_now};
 use advance::{Runs, advance};
 use prost_types::Timestamp;
-use runi_api::v1::{self as api, Attempt, Order, Run, order, run};
+use runi_api::v1::{self as api, Run, run};
 use runi_telemetry::Work;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,8 +62,7 @@ pub(crate) async fn follow(cluster: Cluster) {
             for Prepared { transaction, stopped } in prepare(barn, &mut deployments, now)? {
                 let is_stored = cluster.commit_runs(transaction, stopped.iter().map(|run| (run, Work::default())).collect()).await?;
                 for run in stopped.into_iter().filter(|run| is_stored && !has_ended(run)) {
-                    let order = order::Order::Cancel(Attempt { run: run.id, number: run.attempt });
-                    cluster.agents.send(&run.agent, Order { order: Some(order) });
+                    cluster.agents.cancel(&run);
                 }
                 is_complete &= is_stored;
             }
@@ -242,8 +241,6 @@ pub(crate) fn states(barn: &Barn, workspace: &str, environment: &str) -> Result<
 
 /// What has become of the last run of a scenario, unless it has succeeded.
 fn trouble(barn: &Barn, schedule: &api::Schedule) -> Result<Option<String>, BarnError> {
-    let api::Schedule { workspace, environment, scenario, .. } = schedule.clone();
-    let Some(latest) = barn.get(&latest_key(&Run { workspace, environment, scenario, ..Run::default() }))? else { return Ok(None) };
-    let run = records::run(barn, &String::from_utf8_lossy(&latest.value))?.map(|(run, _)| run);
+    let (run, _) = records::latest_run(barn, &schedule.workspace, &schedule.environment, &schedule.scenario)?;
     Ok(run.filter(|run| run.state() != run::State::Succeeded && run.herd == schedule.herd).map(|run| run.reason))
 }

@@ -156,7 +156,7 @@ fn import_tables(connection: &str, args: &ContractGenArgs, options: Options, glo
     }
     let databases = workspace::databases(&workspace, &root);
     let tables = databases.tables(connection, &names)?;
-    let (imported, _) = crate::tables::contracts(&databases, connection, &tables, options)?;
+    let (imported, _) = database_tables::of_postgres(&databases, connection, &tables, options)?;
     Ok((connection.to_owned(), imported))
 }
 

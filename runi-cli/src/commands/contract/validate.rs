@@ -70,7 +70,7 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
     };
     if exit != Exit::Ok {
         if combined_json {
-            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report)?, "run": null }))?;
+            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": null }))?;
         }
         return Ok(exit);
     }
@@ -99,7 +99,7 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
     let outcome = runi_engine::run::run(&pipeline, &options);
     match args.format {
         DiagnosticFormat::Json => {
-            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report)?, "run": outcome.record }))?;
+            shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": outcome.record }))?;
         }
         DiagnosticFormat::Sarif | DiagnosticFormat::Github => shell.message(&run::to_text(&outcome.record)),
         DiagnosticFormat::Human | DiagnosticFormat::Concise => shell.print(&run::to_text(&outcome.record)),

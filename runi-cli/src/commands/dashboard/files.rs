@@ -14,10 +14,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (workspace, pipelines) = match workspace::select_pipelines(global, &[], false, shell)? {
-        Ok(selected) => selected,
-        Err(exit) => return Ok(exit),
-    };
+    let (workspace, pipelines) = workspace::select_pipelines(global, &[], false, shell)?;
     let root = workspace::root(global)?;
     let environment = workspace.environment();
     let catalog = Catalog::new(&workspace.manifest().name, &environment.name, environment.outputs.as_deref(), &pipelines);

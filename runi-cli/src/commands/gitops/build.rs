@@ -75,9 +75,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
     }
     let key = SigningKey::generate();
     let (public, signer) = (key.public().to_base64(), Signer::Key(key));
-    if let Err(exit) = test_and_sign(&artifact, &signer, global, shell)? {
-        return Ok(exit);
-    }
+    test_and_sign(&artifact, &signer, global, shell)?;
     artifact.attach(&Provenance { builder: BUILDER.to_owned(), repository: Some(args.url.clone()) }.statement(&artifact)?, &signer)?;
     let (output, mut stdout) = ([public.as_bytes(), b"\n", &artifact.pack()?].concat(), std::io::stdout().lock());
     stdout.write_all(&output).and_then(|()| stdout.flush()).map_err(CommandError::io("write", "the standard output"))?;

@@ -37,7 +37,7 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
             if tables.is_empty() {
                 return Err(CommandError::usage(format!("the database `{name}` has no tables that you may read")));
             }
-            (POSTGRES, crate::tables::contracts(&database, &name, &tables, Options::default())?)
+            (POSTGRES, database_tables::of_postgres(&database, &name, &tables, Options::default())?)
         }
     };
     workspace(&Origin { arguments: format!("type={ty}, connection={name}"), name, settings }, contracts, shell)

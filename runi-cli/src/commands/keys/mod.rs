@@ -68,10 +68,7 @@ fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
 fn find(name: &str, keys: &BTreeMap<String, TrustedKey>) -> Result<TrustedKey, CommandError> {
     keys.get(name).cloned().ok_or_else(|| {
         let error = CommandError::usage(format!("`Runi.toml` has no key `{name}`"));
-        match nearest(name, keys.keys().map(String::as_str)) {
-            Some(near) => error.hint(format!("did you mean `{near}`?")),
-            None => error.hint("`runi keys list` lists all keys"),
-        }
+        error.suggest(nearest(name, keys.keys()), "`runi keys list` lists all keys")
     })
 }
 

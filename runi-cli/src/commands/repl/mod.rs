@@ -80,10 +80,7 @@ impl<'a> Runner<'a> {
 
     /// Runs lines until the first error.
     fn script(&self, lines: impl Iterator<Item = std::io::Result<String>>) -> Result<Exit, CommandError> {
-        let mut session = match self.origin.load(false, self.shell)? {
-            Ok(session) => session,
-            Err(exit) => return Ok(exit),
-        };
+        let mut session = self.origin.load(false, self.shell)?;
         let mut run = |line: &str| {
             self.stop.store(false, Relaxed);
             let goes_on = self.line(&mut session, line);
@@ -157,5 +154,5 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
             message = format!("{message}\n  {}\n  {}", render::cut(&format!("{before}{rest}"), room), render::cut(&marks, room));
         }
     }
-    CommandError { exit: error.blame.into(), code: error.code, message, hints: error.help.into_iter().collect() }
+    CommandError { code: error.code, hints: error.help.into_iter().collect(), ..CommandError::new(error.blame.into(), message) }
 }

@@ -45,18 +45,15 @@ impl Origin {
         self.args.width.or_else(of_terminal).map(usize::from)
     }
 
-    /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors, prints them and returns the exit code.
-    pub(super) fn load(&self, is_interactive: bool, shell: &Shell) -> Result<Result<Session, Exit>, CommandError> {
+    /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors, prints them and fails.
+    pub(super) fn load(&self, is_interactive: bool, shell: &Shell) -> Result<Session, CommandError> {
         let catalog = if self.args.data.is_empty() { self.of_workspace(shell)? } else { self.of_data(shell)? };
-        Ok(catalog.map(|catalog| Session::new(catalog, self.args.limit as usize, is_interactive)))
+        Ok(Session::new(catalog, self.args.limit as usize, is_interactive))
     }
 
-    fn of_workspace(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {
+    fn of_workspace(&self, shell: &Shell) -> Result<Catalog, CommandError> {
         let is_json = self.args.format == DataFormat::Json;
-        let (workspace, mut pipelines) = match workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)? {
-            Ok(selected) => selected,
-            Err(exit) => return Ok(Err(exit)),
-        };
+        let (workspace, mut pipelines) = workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
         let mut chosen = BTreeSet::new();
         for pipeline in &mut pipelines {
             let Some(unit) = pipeline.interval else { continue };
@@ -69,20 +66,18 @@ impl Origin {
         for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
             shell.note(&format!("the interval is {interval}; `--start` chooses another one"));
         }
-        Ok(Ok(Catalog::of_workspace(
+        Ok(Catalog::of_workspace(
             pipelines,
             workspace.environment().plugins.clone(),
             self.options(&workspace, &workspace::root(&self.global)?),
-        )))
+        ))
     }
 
-    fn of_data(&self, shell: &Shell) -> Result<Result<Catalog, Exit>, CommandError> {
+    fn of_data(&self, shell: &Shell) -> Result<Catalog, CommandError> {
         let files = init::infer(&self.scratch, &self.args.data, Some(SAMPLE), &self.global, shell)?.files;
         let global = Global { files: Some(Arc::new(MemoryTree::new(files))), env: None, variables: Vec::new(), ..self.global.clone() };
-        Ok(match workspace::select_pipelines(&global, &[], false, shell)? {
-            Ok((workspace, pipelines)) => Ok(Catalog::of_data(pipelines, &self.hidden()?, self.options(&workspace, &self.scratch))),
-            Err(exit) => Err(exit),
-        })
+        let (workspace, pipelines) = workspace::select_pipelines(&global, &[], false, shell)?;
+        Ok(Catalog::of_data(pipelines, &self.hidden()?, self.options(&workspace, &self.scratch)))
     }
 
     /// The names that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of

@@ -37,9 +37,9 @@ impl Shared {
 
     fn load(&self) {
         let shell = Shell::recording(false);
-        *self.session() = self.origin.load(true, &shell).unwrap_or_else(|error| {
+        *self.session() = self.origin.load(true, &shell).map_err(|error| {
             shell.error(&error);
-            Err(error.exit)
+            error.exit
         });
         let (stdout, stderr) = shell.recorded();
         let _ = self.loaded.set(stdout + &stderr);

@@ -78,17 +78,11 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
     let start = Instant::now();
     args.goldens.check()?;
     let Some(reference) = &args.artifact else {
-        return Ok(
-            with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))?.unwrap_or_else(|exit| exit)
-        );
+        return with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell));
     };
-    let artifact = match artifact::open_verified(reference, args.policy.as_deref(), global, shell)? {
-        Ok(artifact) => artifact,
-        Err(exit) => return Ok(exit),
-    };
+    let artifact = artifact::open_verified(reference, args.policy.as_deref(), global, shell)?;
     let (_directory, global) = unpack(&artifact, global)?;
-    Ok(with_suite(Some(&artifact), args.format, &global, shell, |suite| test(suite, args, start, &global, shell))?
-        .unwrap_or_else(|exit| exit))
+    with_suite(Some(&artifact), args.format, &global, shell, |suite| test(suite, args, start, &global, shell))
 }
 
 fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
@@ -149,8 +143,8 @@ fn print(results: &[TestRuns], format: TestFormat, root: &Path, shell: &Shell) -
     Ok(())
 }
 
-/// Runs all tests of an artifact. If it has errors, prints them and returns the exit code.
-pub(super) fn test_artifact(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<Result<Vec<TestResult>, Exit>, CommandError> {
+/// Runs all tests of an artifact. If it has errors, prints them and fails.
+pub(super) fn test_artifact(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<Vec<TestResult>, CommandError> {
     let (_directory, global) = unpack(artifact, global)?;
     with_suite(Some(artifact), TestFormat::Human, &global, shell, |suite| Ok(suite.run(&Selection::default())))
 }
@@ -163,14 +157,14 @@ fn unpack(artifact: &Artifact, global: &Global) -> Result<(TempDir, Global), Com
     Ok((directory, global))
 }
 
-/// Compiles the workspace and calls `work`. If it has errors, prints them and returns the exit code.
+/// Compiles the workspace and calls `work`. If it has errors, prints them and fails.
 fn with_suite<T>(
     artifact: Option<&Artifact>,
     format: TestFormat,
     global: &Global,
     shell: &Shell,
     work: impl FnOnce(&Suite<'_>) -> Result<T, CommandError>,
-) -> Result<Result<T, Exit>, CommandError> {
+) -> Result<T, CommandError> {
     let (workspace, mut selected) = workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
     let root = workspace::root(global)?;
     if !selected.is_ready() {
@@ -178,12 +172,12 @@ fn with_suite<T>(
         if !matches!(format, TestFormat::Human | TestFormat::Json) {
             print(&selected.errors.iter().map(|error| as_test(error, &workspace)).collect::<Vec<_>>(), format, &root, shell)?;
         }
-        return Ok(Err(workspace::exit_of_errors(&selected.errors)));
+        return Err(CommandError::reported(workspace::exit_of_errors(&selected.errors)));
     }
     if let Some(artifact) = artifact {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
-    work(&Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*workspace::engine(), root: &root }).map(Ok)
+    work(&Suite { workspace: &workspace, pipelines: &selected.pipelines, engine: &*workspace::engine(), root: &root })
 }
 
 fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {

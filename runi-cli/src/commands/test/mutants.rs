@@ -25,7 +25,7 @@ pub(crate) struct MutantArgs {
 
 pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let start = Instant::now();
-    Ok(super::with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))?.unwrap_or_else(|exit| exit))
+    super::with_suite(None, args.format, global, shell, |suite| test(suite, args, start, global, shell))
 }
 
 fn test(suite: &Suite<'_>, args: &TestArgs, start: Instant, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {

@@ -50,7 +50,7 @@ impl PropertyArgs {
 }
 
 pub(super) fn write_examples(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    Ok(with_suite(None, args.format, global, shell, |suite| write(suite, args, shell))?.unwrap_or_else(|exit| exit))
+    with_suite(None, args.format, global, shell, |suite| write(suite, args, shell))
 }
 
 fn describe(item: &Item) -> String {

@@ -46,7 +46,7 @@ impl Events<'_> {
             let tone = if report.has_errors() { Tone::Bad } else { Tone::Good };
             shell.status(tone, "Checked", &format!("{}: {}", plural(report.stats.files as u64, "file"), workspace::count_problems(report)));
         };
-        self.print(|| json!({ "event": "checked", "diagnostics": workspace::diagnostics_json(report).unwrap_or_default() }), text);
+        self.print(|| json!({ "event": "checked", "diagnostics": workspace::diagnostics_json(report) }), text);
     }
 
     pub(super) fn test(&self, test: &TestRuns) {
