@@ -16,7 +16,7 @@ use runi_model::diagnostics::names::layer_order;
 use runi_model::diagnostics::privacy::{golden_leak, label_lost, rows_chosen_by_sensitive, without_inference};
 use runi_model::diagnostics::sinks::{alert_into_data, golden_into_data, same_target};
 use runi_model::diagnostics::workspace::state_is_no_source;
-use runi_model::glob::{is_glob, literal_prefix, matcher};
+use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
 use runi_model::ir::RecordFormat;
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
@@ -129,8 +129,7 @@ fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec
         let alerts = facts.alerts.iter().map(|alert| (alert, false));
         for ((target, at), is_golden) in alerts.chain(facts.goldens.iter().map(|golden| (golden, true))) {
             let real = links.resolve(target);
-            let parents = real.match_indices('/').filter_map(|(end, _)| real.get(..end));
-            if let Some((first, reads)) = parents.chain([real.as_str()]).find_map(|path| data.get(path)) {
+            if let Some((first, reads)) = parents(&real).chain([real.as_str()]).find_map(|path| data.get(path)) {
                 let place = Place { path: (*file).to_owned(), at: at.clone() };
                 let problem = if is_golden { golden_into_data } else { alert_into_data };
                 found.push(problem(place, target, first.clone(), *reads));

@@ -248,7 +248,7 @@ pub(crate) fn add_alerts(checker: &ScenarioChecker<'_, '_>, shown: &mut ShownCho
     let asserted = |view: &&View| words.contains(view.name.as_str());
     let mut ages = Choices::default();
     for (source, view) in scenario.sources.iter().zip(&checker.views) {
-        let entry = source.args.text("contract").and_then(|contract| checker.ctx.lookup.contract(contract));
+        let entry = checker.ctx.contract_of(&source.args);
         let column = entry.and_then(|entry| find(&view.cols, &entry.binding.contract.freshness.as_ref()?.column).cloned());
         column.iter().for_each(|col| ages.add(view.place.clone(), "`@freshness`", col.value.clone()));
     }

@@ -3,7 +3,7 @@
 use super::interval::{BOUNDS, of_tests};
 use super::location::interpolate;
 use super::{ContractEntry, Lookup};
-use crate::ast::{Scenario, Sql};
+use crate::ast::{Args, Scenario, Sql};
 use crate::workspace::plugin;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
@@ -97,6 +97,11 @@ impl<'a> Ctx<'a> {
             self.emit(names::unknown_contract(place, name, &self.lookup.contract_names()));
         }
         entry
+    }
+
+    /// The contract that `contract=` of a source or a sink names. An unknown one is not reported.
+    pub(crate) fn contract_of(&self, args: &Args) -> Option<ContractEntry> {
+        self.lookup.contract(args.text("contract")?)
     }
 
     /// Replaces the variables of the environment in `text`, or reports the first unknown one at `place`.

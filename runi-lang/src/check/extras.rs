@@ -7,13 +7,14 @@ use super::golden_mode;
 use super::interval::of_tests;
 use super::labeled::RAW_RECORD;
 use super::location::{check_writable, normalize_path};
+use super::rows::condition;
 use super::scenario::{ScenarioChecker, View};
 use super::sinks::CheckedSinks;
 use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
 use runi_model::diagnostics::names::{bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view};
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
-use runi_model::ir::{AlertNode, AssertNode, Condition, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme};
+use runi_model::ir::{AlertNode, AssertNode, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme};
 use runi_model::schema::Schema;
 use runi_model::sql::{Bindings, SqlErrorKind};
 use runi_model::types::DataType;
@@ -84,9 +85,7 @@ fn asserts(checker: &ScenarioChecker<'_, '_>) -> Vec<AssertNode> {
         if let Err(errors) = checker.ctx.engine.assertion(&assert.sql.text, &sources, &steps) {
             checker.ctx.sql_errors(&assert.sql, &errors, &|_| false);
         }
-        let title = assert.title.as_ref().map_or_else(|| assert.sql.text.trim().to_owned(), |title| title.value.clone());
-        let condition = Condition { title, sql: assert.sql.text.clone() };
-        nodes.push(AssertNode { condition, origin: checker.origin(assert.sql.range) });
+        nodes.push(AssertNode { condition: condition(assert), origin: checker.origin(assert.sql.range) });
     }
     nodes
 }

@@ -1,6 +1,6 @@
 //! Checks the scenarios and reusable steps of a feature file, and builds its pipelines.
 
-use super::api::{Checked, ContractEntry, EndpointFacts, Lookup, ScenarioFacts};
+use super::api::{Checked, EndpointFacts, Lookup, ScenarioFacts};
 use super::ctx::Ctx;
 use super::extras::check_extras;
 use super::flow::StepFlows;
@@ -32,14 +32,14 @@ pub fn check_feature(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine
         let follows_table = super::followers::follows_table(&checker);
         let mut facts = ScenarioFacts { denies_inference, ..checker.facts };
         for (source, endpoint) in scenario.sources.iter().zip(&checker.endpoints) {
-            let labeled = contract(&source.args, lookup).map(|contract| columns_of_source(&contract)).unwrap_or_default();
+            let labeled = ctx.contract_of(&source.args).map(|contract| columns_of_source(&contract)).unwrap_or_default();
             let facts_of_source = endpoint_facts(&source.args, endpoint, labeled);
             facts.sources.extend(facts_of_source.map(|facts| EndpointFacts { view: source.view(), ..facts }));
         }
         for (sink, checked_sink) in scenario.sinks.iter().zip(sinks.sinks) {
             let raw_columns = raw_columns.as_ref().filter(|_| sink.route == SinkRoute::Invalid);
             let mut labeled = raw_columns.cloned().unwrap_or_default();
-            if let Some(contract) = contract(&sink.args, lookup) {
+            if let Some(contract) = ctx.contract_of(&sink.args) {
                 labeled.extend(columns_of_sink(&contract, &checked_sink));
             }
             let facts_of_sink = endpoint_facts(&sink.args, &checked_sink.endpoint, labeled);
@@ -75,10 +75,6 @@ pub fn check_feature(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine
 pub fn step_flows(path: &str, file: &FeatureFile, lookup: &dyn Lookup, engine: &dyn SqlEngine) -> Vec<StepFlows> {
     let ctx = Ctx::new(path, lookup, engine);
     file.steps.iter().map(|def| StepFlows::of(&ctx, def)).collect()
-}
-
-fn contract(args: &Args, lookup: &dyn Lookup) -> Option<ContractEntry> {
-    lookup.contract(args.text("contract")?)
 }
 
 /// The labeled fields of the raw records in the scenario's quarantine. `None` if it contains none.
@@ -150,7 +146,7 @@ pub fn build_pipelines(
                 .iter()
                 .filter_map(|step| Some((step.view().to_owned(), step.resources.as_ref()?.value)))
                 .collect(),
-            slug: checker.slug,
+            slug: checker.facts.slug,
             layer: checker.facts.layer,
             domain: checker.facts.domain,
             labels: checker.facts.labels,

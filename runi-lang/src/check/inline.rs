@@ -6,10 +6,10 @@ use super::api::StepEntry;
 use super::column::{TracedColumn, find};
 use super::query::{select, type_select};
 use super::resolve::{AppliedSignature, VisibleColumns, is_interchangeable};
-use super::rows::{TypedRows, type_rows};
+use super::rows::type_rows;
 use super::scenario::ScenarioChecker;
 use super::step_entry;
-use super::steps::rows_node;
+use super::steps::{actions_node, rows_node};
 use crate::ast::{Sql, StepDef};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
@@ -113,9 +113,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         if !casts.is_empty() {
             actions.push(RowAction::Assign(casts));
         }
-        let rows = TypedRows { actions, ..TypedRows::default() };
-        let kind = rows_node(rows, input, None, Bindings::new(), OnFail::default());
-        self.add_node(name, visible, kind, TextRange::empty(offset.into()))
+        self.add_node(name, visible, actions_node(input, Bindings::new(), actions), TextRange::empty(offset.into()))
     }
 }
 

@@ -11,7 +11,7 @@ use super::labels::{Label, labels_of};
 use super::sinks::CheckedSink;
 use globset::GlobSet;
 use runi_model::contract::{Contract, Field};
-use runi_model::glob::{is_glob, literal_prefix, matcher};
+use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
 use runi_model::ir::{RecordFormat, path_in_place};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
@@ -164,11 +164,10 @@ impl<'f> LabeledSinks<'f> {
     /// Adds the sinks that write to exactly this path, and the Delta tables and partitioned directories that contain it.
     fn add_at<'s>(&'s self, path: &str, found: &mut Vec<&'s LabeledEndpoint<'f>>) {
         found.extend(self.by_path.get(path).into_iter().flatten());
-        for (end, _) in path.match_indices('/') {
-            let parent = path.get(..end).and_then(|parent| self.by_path.get(parent));
+        for sinks in parents(path).filter_map(|parent| self.by_path.get(parent)) {
             let is_directory =
                 |sink: &&LabeledEndpoint<'_>| sink.facts.format == RecordFormat::Delta || sink.facts.partition_files.is_some();
-            found.extend(parent.into_iter().flatten().filter(is_directory));
+            found.extend(sinks.iter().filter(is_directory));
         }
     }
 
@@ -235,8 +234,7 @@ impl<'f> LabeledSources<'f> {
             let mut add_overlapping = |others: &[(usize, FileSet)]| {
                 ids.extend(others.iter().filter(|(_, other)| other.overlaps(&files)).map(|(id, _)| *id));
             };
-            let parents = start.match_indices('/').filter_map(|(end, _)| start.get(..end));
-            let parents: BTreeSet<&str> = parents.chain([".", "/", start.as_str()]).collect();
+            let parents: BTreeSet<&str> = parents(&start).chain([".", "/", start.as_str()]).collect();
             parents.iter().filter_map(|parent| self.by_directory.get(*parent)).for_each(|others| add_overlapping(others));
             if files.is_path() {
                 ids.extend(self.by_path.get(&start).into_iter().flatten());
@@ -321,7 +319,7 @@ fn table_globs(pattern: &str) -> Vec<GlobSet> {
         let (_, name) = pattern.rsplit_once('/').unwrap_or_default();
         let extension = name.rsplit_once('.').map_or(name, |(_, extension)| extension);
         if is_glob(extension) || RecordFormat::Delta.extensions().contains(&extension) {
-            globs.extend(pattern.match_indices('/').filter_map(|(end, _)| matcher(pattern.get(..end)?)));
+            globs.extend(parents(&pattern).filter_map(matcher));
         }
     }
     globs

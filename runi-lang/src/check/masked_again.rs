@@ -19,7 +19,7 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
     let ctx = checker.ctx;
     for (source, endpoint) in checker.scenario.sources.iter().zip(&checker.endpoints).filter(|(_, endpoint)| endpoint.previous) {
         let view = source.view();
-        let Some(entry) = source.args.text("contract").and_then(|contract| ctx.lookup.contract(contract)) else { continue };
+        let Some(entry) = ctx.contract_of(&source.args) else { continue };
         let is_masked = |field: &str| {
             entry.binding.contract.field(field).is_some_and(|field| field.sensitivity.mask.as_ref().is_some_and(changes_again))
         };

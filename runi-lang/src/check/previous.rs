@@ -37,10 +37,9 @@ pub(crate) fn endpoint(checker: &ScenarioChecker<'_, '_>, ctx: &Ctx<'_>, source:
         ctx.emit(connector_argument(ctx.place(contract.range), message, help));
     }
     // The sink reports its own errors.
-    let muted = checker.ctx.muted(checker.ctx.path);
+    let (muted, slug) = (checker.ctx.muted(checker.ctx.path), &checker.facts.slug);
     let sink = at.and_then(|at| Some((checker.scenario.sinks.get(at)?, names.get(at)?)));
-    let found = sink.map(|(sink, name)| resolve_endpoint(&muted, EndpointKind::Sink, &checker.slug, name, &sink.args, sink.range));
-    let nothing =
-        || Endpoint { location: None, ..resolve_endpoint(&muted, EndpointKind::Source, &checker.slug, "", &source.args, source.range) };
+    let found = sink.map(|(sink, name)| resolve_endpoint(&muted, EndpointKind::Sink, slug, name, &sink.args, sink.range));
+    let nothing = || Endpoint { location: None, ..resolve_endpoint(&muted, EndpointKind::Source, slug, "", &source.args, source.range) };
     Endpoint { previous: true, is_stream: false, place, ..found.unwrap_or_else(nothing) }
 }

@@ -41,7 +41,6 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) ctx: &'w Ctx<'a>,
     pub(crate) file: &'w FeatureFile,
     pub(crate) scenario: &'w Scenario,
-    pub(crate) slug: String,
     /// The variables of the environment that its SQL reads.
     pub(crate) variables: Bindings,
     /// Whether the nodes become a pipeline. A check needs only their kinds, and no bodies of reusable steps.
@@ -78,10 +77,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     ) -> Self {
         ctx.begin_scenario(scenario);
         let text = |value: &Spanned<String>| value.value.clone();
-        let slug = slug(&scenario.name.value);
         let then_lines = || scenario.narration.iter().filter(|line| line.kind == NarrationWord::Then);
         let facts = ScenarioFacts {
-            slug: slug.clone(),
+            slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
             follows_inputs: scenario.schedule.as_ref().is_some_and(|schedule| schedule.value.trigger == Trigger::Inputs),
             labels: scenario.labels.iter().map(text).collect(),
@@ -95,7 +93,6 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             ctx,
             file,
             scenario,
-            slug,
             variables: ctx.variables(scenario),
             builds_pipeline,
             views: Vec::new(),
@@ -214,7 +211,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let ctx = if source.damaged { &muted } else { self.ctx };
         let endpoint = match source.args.text("type") {
             Some("previous") => previous::endpoint(self, ctx, source),
-            _ => resolve_endpoint(ctx, EndpointKind::Source, &self.slug, &name, &source.args, source.range),
+            _ => resolve_endpoint(ctx, EndpointKind::Source, &self.facts.slug, &name, &source.args, source.range),
         };
         if (endpoint.is_unbounded || endpoint.is_stream) && self.stream.is_none() {
             self.stream = Some(name.clone());

@@ -3,10 +3,8 @@
 
 use super::column::{TracedColumn, find, names};
 use super::location::{Endpoint, Mode};
-use super::rows::TypedRows;
 use super::scenario::ScenarioChecker;
-use super::steps::rows_node;
-use runi_model::contract::OnFail;
+use super::steps::actions_node;
 use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
 use runi_model::diagnostics::sinks::{partial_rows, since_date};
@@ -64,10 +62,9 @@ impl ScenarioChecker<'_, '_> {
             self.ctx.emit(since_date(since.place.clone(), &since.name));
         }
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
-        let rows = TypedRows { actions: vec![RowAction::KeepWhere(condition)], ..TypedRows::default() };
         let (name, cols, input) = (format!("{}#{SINCE}", view.name), view.cols.clone(), view.node);
         let bindings = vec![(SINCE.to_owned(), Binding::Value { ty, text: None })];
-        let node = self.add_node(name, &cols, rows_node(rows, input, None, bindings, OnFail::default()), range);
+        let node = self.add_node(name, &cols, actions_node(input, bindings, vec![RowAction::KeepWhere(condition)]), range);
         if let Some(view) = self.views.last_mut() {
             view.node = node;
         }

@@ -94,7 +94,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         if sink.damaged {
             // Parts of a damaged sink could not be parsed: missing arguments would be follow-up errors.
             let muted = checker.ctx.muted(checker.ctx.path);
-            let endpoint = resolve_endpoint(&muted, EndpointKind::Sink, &checker.slug, &name, &sink.args, sink.range);
+            let endpoint = resolve_endpoint(&muted, EndpointKind::Sink, &checker.facts.slug, &name, &sink.args, sink.range);
             checked.sinks.push(CheckedSink::new(name, endpoint));
             continue;
         }
@@ -251,7 +251,7 @@ fn check_sink(
 ) {
     let ctx = checker.ctx;
     let place = ctx.place(sink.range);
-    let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, &checker.slug, &name, &sink.args, sink.range);
+    let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, &checker.facts.slug, &name, &sink.args, sink.range);
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);
     let is_quarantine = sink.route == SinkRoute::Invalid;

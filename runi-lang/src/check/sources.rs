@@ -64,7 +64,7 @@ pub(crate) fn add_referenced_rows(checker: &ScenarioChecker<'_, '_>, contract: &
 
 /// Adds to the rows of each source those that its references lead to.
 pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '_>) {
-    let contract = |source: &Source| checker.ctx.lookup.contract(source.args.text("contract")?);
+    let contract = |source: &Source| checker.ctx.contract_of(&source.args);
     let entries = checker.scenario.sources.iter().enumerate().filter_map(|(at, source)| Some((at, contract(source)?)));
     let referring: Vec<(usize, ContractEntry)> = entries.filter(|(_, entry)| !entry.binding.contract.references.is_empty()).collect();
     // A reference can lead to a source that has references itself.
@@ -150,8 +150,7 @@ fn contract_uses(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>
     let mut uses: Vec<ContractUse> = Vec::new();
     let mut sources: Vec<NodeId> = Vec::new();
     for (source, view) in checker.scenario.sources.iter().zip(&checker.views) {
-        let entry = source.args.text("contract").and_then(|contract| ctx.lookup.contract(contract));
-        if let Some(entry) = entry {
+        if let Some(entry) = ctx.contract_of(&source.args) {
             uses.push(ContractUse { place: ctx.place(source.range), name: view.name.clone(), entry, source: Some(sources.len()) });
             sources.push(view.node);
         }
@@ -170,7 +169,7 @@ fn contract_uses(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>
         if sink.damaged || sink.route == SinkRoute::Invalid {
             continue;
         }
-        if let Some(entry) = sink.args.text("contract").and_then(|contract| ctx.lookup.contract(contract)) {
+        if let Some(entry) = ctx.contract_of(&sink.args) {
             let source = input.and_then(|at| checker.views.get(at)).and_then(source_of);
             uses.push(ContractUse { place: ctx.place(sink.range), name: sink.base_name(), entry, source });
         }

@@ -18,7 +18,7 @@ use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{unknown_parameter, unknown_view};
 use runi_model::diagnostics::privacy::bad_min_group;
 use runi_model::diagnostics::types;
-use runi_model::ir::{NodeId, NodeKind, QueryNode, RowsNode};
+use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction, RowsNode};
 use runi_model::sql::Bindings;
 
 /// The result of typing a step.
@@ -74,7 +74,7 @@ impl ScenarioChecker<'_, '_> {
                 quarantines: false,
                 is_broken: true,
                 written: Vec::new(),
-                kind: empty_rows(input),
+                kind: actions_node(input, Bindings::new(), Vec::new()),
             }
         });
         let has_select = select(&step.body).is_some();
@@ -232,7 +232,7 @@ impl ScenarioChecker<'_, '_> {
         } else {
             // The node stays empty, but its kind has to be right: `sources::check_references` depends on it.
             match entry.shape {
-                StepShape::Rows => empty_rows(input_node),
+                StepShape::Rows => actions_node(input_node, Bindings::new(), Vec::new()),
                 StepShape::Set => {
                     let (sql, views, then) = (String::new(), Vec::new(), Vec::new());
                     NodeKind::Query(QueryNode { sql, uses: None, bindings: Bindings::new(), views, then, on_fail, min_group: None })
@@ -277,9 +277,9 @@ impl ScenarioChecker<'_, '_> {
     }
 }
 
-/// A node that passes all rows.
-fn empty_rows(input: NodeId) -> NodeKind {
-    rows_node(TypedRows::default(), input, None, Bindings::new(), OnFail::default())
+/// A node without conditions. Without actions, it passes all rows.
+pub(crate) fn actions_node(input: NodeId, bindings: Bindings, actions: Vec<RowAction>) -> NodeKind {
+    rows_node(TypedRows { actions, ..TypedRows::default() }, input, None, bindings, OnFail::default())
 }
 
 pub(crate) fn rows_node(rows: TypedRows, input: NodeId, uses: Option<String>, bindings: Bindings, on_fail: OnFail) -> NodeKind {

@@ -5,14 +5,13 @@
 
 use super::column::{TracedColumn, find, names};
 use super::ctx::Ctx;
-use super::rows::TypedRows;
 use super::scenario::ScenarioChecker;
-use super::steps::rows_node;
+use super::steps::actions_node;
 use crate::ast::Window;
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::names::unknown_column;
 use runi_model::diagnostics::types;
-use runi_model::ir::{NodeKind, QueryNode, RowAction};
+use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction};
 use runi_model::scalar::Duration;
 use runi_model::schema::Column;
 use runi_model::sql::{Bindings, Influence, cast_sql, quote_name};
@@ -23,14 +22,6 @@ const MAX_WINDOWS_PER_ROW: u64 = 10_000;
 
 /// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in nanoseconds.
 const MAX_LENGTH: Duration = Duration { ms: 36_525 * 86_400_000 };
-
-/// How the columns of a window are computed.
-enum Computation {
-    /// Row by row: `(column, sql)`.
-    Assign(Vec<(String, String)>),
-    /// With a query over `input`.
-    Query(String),
-}
 
 impl ScenarioChecker<'_, '_> {
     /// Adds the scenario's window, or checks that it needs none.
@@ -47,26 +38,11 @@ impl ScenarioChecker<'_, '_> {
         let on = window.on.as_ref().map(|on| on.value.as_str());
         let at = self.views.iter().position(|view| on.is_none_or(|on| find(&view.cols, on).is_some())).unwrap_or(0);
         let Some(view) = self.views.get_mut(at).filter(|view| !view.is_broken) else { return };
-        let Some(computation) = add_columns(self.ctx, window, &mut view.cols) else { return };
-        let kind = match computation {
-            Computation::Assign(assigned) => {
-                let rows = TypedRows { actions: vec![RowAction::Assign(assigned)], ..TypedRows::default() };
-                rows_node(rows, view.node, None, Bindings::new(), OnFail::default())
-            }
-            Computation::Query(sql) => {
-                let labels = find(&view.cols, "window_start").map(|start| start.value.clone()).unwrap_or_default();
-                view.rows.add(self.ctx.place(window.range), "the `@window`", labels);
-                NodeKind::Query(QueryNode {
-                    sql,
-                    uses: None,
-                    bindings: Bindings::new(),
-                    views: vec![("input".to_owned(), view.node)],
-                    then: Vec::new(),
-                    on_fail: OnFail::default(),
-                    min_group: None,
-                })
-            }
-        };
+        let Some(kind) = add_columns(self.ctx, window, view.node, &mut view.cols) else { return };
+        if matches!(kind, NodeKind::Query(_)) {
+            let labels = find(&view.cols, "window_start").map(|start| start.value.clone()).unwrap_or_default();
+            view.rows.add(self.ctx.place(window.range), "the `@window`", labels);
+        }
         let (name, cols) = (format!("{}#window", view.name), view.cols.clone());
         let node = self.add_node(name, &cols, kind, window.range);
         if let Some(view) = self.views.get_mut(at) {
@@ -80,7 +56,7 @@ impl ScenarioChecker<'_, '_> {
         let Some(stream) = self.stream.as_ref().filter(|_| self.endpoints.iter().all(|endpoint| !endpoint.is_stream)) else { return };
         let source = self.scenario.sources.iter().find(|source| source.view() == *stream);
         let Some(source) = source.filter(|_| self.endpoints.iter().all(|endpoint| endpoint.location.is_some())) else { return };
-        let contract = source.args.text("contract").and_then(|contract| self.ctx.lookup.contract(contract));
+        let contract = self.ctx.contract_of(&source.args);
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
                 self.ctx.place(source.range),
@@ -91,8 +67,8 @@ impl ScenarioChecker<'_, '_> {
     }
 }
 
-/// Checks a window and adds its two columns to `cols`. `None` after an error.
-fn add_columns(ctx: &Ctx<'_>, window: &Window, cols: &mut Vec<TracedColumn>) -> Option<Computation> {
+/// Checks a window and adds its two columns to `cols`, those of `node`. Returns what computes them; `None` after an error.
+fn add_columns(ctx: &Ctx<'_>, window: &Window, node: NodeId, cols: &mut Vec<TracedColumn>) -> Option<NodeKind> {
     let errors_before = ctx.error_count();
     let place = ctx.place(window.range);
     let Some(on) = &window.on else {
@@ -139,7 +115,7 @@ fn add_columns(ctx: &Ctx<'_>, window: &Window, cols: &mut Vec<TracedColumn>) -> 
     // `date_bin` returns the unit of its argument, so it would cut off the fractions that the windows need.
     let is_finer = event.as_ref().is_some_and(|event| matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty);
     let time = quote_name(&on.value);
-    computation(window, if is_finer { cast_sql(&time, &ty) } else { time }, &names(&input), &ty)
+    computation(window, node, if is_finer { cast_sql(&time, &ty) } else { time }, &names(&input), &ty)
 }
 
 /// Reports invalid durations.
@@ -180,19 +156,24 @@ fn column_type(window: &Window, event: Option<&TracedColumn>) -> DataType {
 }
 
 /// `event` is the SQL of the event time.
-fn computation(window: &Window, event: String, input: &[String], ty: &DataType) -> Option<Computation> {
+fn computation(window: &Window, node: NodeId, event: String, input: &[String], ty: &DataType) -> Option<NodeKind> {
+    let query = |sql: String| {
+        let (views, on_fail) = (vec![("input".to_owned(), node)], OnFail::default());
+        NodeKind::Query(QueryNode { sql, uses: None, bindings: Bindings::new(), views, then: Vec::new(), on_fail, min_group: None })
+    };
     let columns = input.iter().map(|name| quote_name(name)).collect::<Vec<_>>().join(", ");
     if let Some(gap) = window.session {
         let keys: Vec<String> = window.by.iter().map(|by| quote_name(&by.value)).collect();
-        return Some(Computation::Query(session(gap, &event, &columns, &keys, ty)));
+        return Some(query(session(gap, &event, &columns, &keys, ty)));
     }
     let length = window.length?;
     if let Some(every) = window.every {
-        return Some(Computation::Query(sliding(length, every, &event, &columns, ty)));
+        return Some(query(sliding(length, every, &event, &columns, ty)));
     }
     let start = format!("date_bin({}, {event})", interval(length.ms));
     let end = format!("{start} + {}", interval(length.ms));
-    Some(Computation::Assign(vec![("window_start".to_owned(), cast_sql(&start, ty)), ("window_end".to_owned(), cast_sql(&end, ty))]))
+    let assigned = vec![("window_start".to_owned(), cast_sql(&start, ty)), ("window_end".to_owned(), cast_sql(&end, ty))];
+    Some(actions_node(node, Bindings::new(), vec![RowAction::Assign(assigned)]))
 }
 
 fn interval(ms: u64) -> String {

@@ -6,11 +6,12 @@ use super::column::{TracedColumn, find, labels_of_failure, labels_of_value, name
 use super::location::{Endpoint, Mode};
 use super::scenario::ScenarioChecker;
 use super::sources::is_never_null;
+use super::steps::actions_node;
 use crate::ast::{Sink, SinkRoute, Sql};
 use runi_model::contract::{Contract, Duplicates, Field, Mask, OnFail};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::ir::{METADATA, NodeId, NodeKind, RowAction, RowsNode, VALID_FROM, VALID_TO, WriteMode};
+use runi_model::ir::{METADATA, NodeId, RowAction, VALID_FROM, VALID_TO, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::{Influence, cast_sql};
 use runi_model::types::DataType;
@@ -97,7 +98,7 @@ fn replaced_by(
     }
     let place = ctx.place(sink.args.named("by").or_else(|| sink.args.named("partition")).map_or(sink.range, |value| value.range));
     let columns = written_columns(checker, names.into_iter().flatten().map(String::as_str), &place, entry, cols);
-    for (column, mask, place) in &columns {
+    for (column, mask) in &columns {
         if column.ty.has_json() {
             let message = format!("`{}` has JSON, so `by=` cannot find the rows to replace", column.name);
             ctx.emit(connector_argument(place.clone(), message, "extract a part of it with `->>` in a step, and use that column"));
@@ -113,7 +114,7 @@ fn replaced_by(
             ctx.emit(connector_argument(place.clone(), message, "use another column"));
         }
     }
-    columns.into_iter().map(|(column, ..)| column.name).collect()
+    columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
 /// The columns of `partition=`, whose values are the names of directories. `rows` is as in [`write_mode`].
@@ -134,11 +135,11 @@ pub(crate) fn partition(
         written.retain(|name| !endpoint.partition.contains(name));
         if written.is_empty() {
             let message = "`partition=` has all columns, so the files would have none";
-            checker.ctx.emit(connector_argument(place, message, "remove a column from `partition=`"));
+            checker.ctx.emit(connector_argument(place.clone(), message, "remove a column from `partition=`"));
         }
-        columns.iter().for_each(|(column, mask, place)| check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), place));
+        columns.iter().for_each(|(column, mask)| check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &place));
     }
-    for (column, mask, place) in &columns {
+    for (column, mask) in &columns {
         // The rows of a table are in the order of its partitions.
         find(cols, &column.name).into_iter().for_each(|col| rows.add(place.clone(), "`partition=`", col.value.clone()));
         let is_text = mask.as_ref().is_some_and(Mask::returns_text);
@@ -154,7 +155,7 @@ pub(crate) fn partition(
             ));
         }
     }
-    columns.into_iter().map(|(column, ..)| column.name).collect()
+    columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
 /// Reports a column that cannot name the directories of files. A table finds its files by its log instead.
@@ -175,14 +176,14 @@ fn written_columns<'n>(
     place: &Place,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
-) -> Vec<(Column, Option<Mask>, Place)> {
+) -> Vec<(Column, Option<Mask>)> {
     let mut found = Vec::new();
     for name in wanted {
         let field = entry.map(|entry| entry.binding.contract.field(name));
         let mask = field.flatten().and_then(|field| field.sensitivity.mask.clone());
         match find(cols, name).filter(|_| field != Some(None)) {
             None => checker.ctx.emit(unknown_column(place.clone(), name, "", &names(cols))),
-            Some(col) => found.push((col.column.clone(), mask, place.clone())),
+            Some(col) => found.push((col.column.clone(), mask)),
         }
     }
     found
@@ -246,7 +247,5 @@ pub(crate) fn add_end(
     find(cols, VALID_FROM).into_iter().for_each(|start| end.derive_from(start, Influence::Identity));
     cols.push(end);
     let actions = vec![RowAction::Assign(vec![(VALID_TO.to_owned(), cast_sql("null", &field.ty))])];
-    let rows =
-        RowsNode { input, uses: None, bindings: Vec::new(), when: Vec::new(), actions, then: Vec::new(), on_fail: OnFail::default() };
-    checker.add_node(format!("{name}:versions"), cols, NodeKind::Rows(rows), sink.range)
+    checker.add_node(format!("{name}:versions"), cols, actions_node(input, Vec::new(), actions), sink.range)
 }

@@ -14,7 +14,7 @@ mod lookup;
 mod stats;
 
 pub use lookup::Dependency;
-pub use stats::{Counters, Counts};
+pub use stats::Counts;
 
 use crate::check::{Checked, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows};
 use crate::lower::{Items, Model, read_model};
@@ -25,11 +25,12 @@ use crate::workspace::{Environment, Herd};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::syntax::{UNCLOSED_BRACKET, UNCLOSED_QUOTE};
 use runi_model::diagnostics::types::SQL_SYNTAX;
+use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use salsa::{Durability, Setter};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Herds by name.
 pub type Herds = BTreeMap<String, Arc<Herd>>;
@@ -63,7 +64,7 @@ struct Name<'db> {
 pub trait Db: salsa::Database {
     /// Types SQL. `None` until the first check needs it.
     fn engine(&self) -> Option<&dyn SqlEngine>;
-    fn counters(&self) -> &Counters;
+    fn counters(&self) -> &Mutex<Counts>;
 }
 
 #[salsa::db]
@@ -71,7 +72,8 @@ pub trait Db: salsa::Database {
 pub struct Database {
     storage: salsa::Storage<Self>,
     engine: Arc<OnceLock<Arc<dyn SqlEngine>>>,
-    counters: Arc<Counters>,
+    /// Shared by its clones.
+    counters: Arc<Mutex<Counts>>,
 }
 
 #[salsa::db]
@@ -83,14 +85,14 @@ impl Db for Database {
         self.engine.get().map(AsRef::as_ref)
     }
 
-    fn counters(&self) -> &Counters {
+    fn counters(&self) -> &Mutex<Counts> {
         &self.counters
     }
 }
 
 impl std::fmt::Debug for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Database").field("counts", &self.counters.read()).finish_non_exhaustive()
+        f.debug_struct("Database").field("counts", &self.counts()).finish_non_exhaustive()
     }
 }
 
@@ -103,21 +105,21 @@ impl Database {
     /// How often each query ran so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        self.counters.read()
+        *lock(&self.counters)
     }
 }
 
 /// The model of a file. Salsa does not compare it, because nearly every edit changes it; [`summary`] is compared instead.
 #[salsa::tracked(no_eq)]
 pub fn model(db: &dyn Db, file: File) -> Arc<Model> {
-    db.counters().count_parsed();
+    lock(db.counters()).parsed += 1;
     Arc::new(read_model(file.path(db), file.kind(db), file.text(db)))
 }
 
 /// The part of a file that other files can see.
 #[salsa::tracked]
 pub fn summary(db: &dyn Db, file: File) -> Arc<Summary> {
-    db.counters().count_summarised();
+    lock(db.counters()).summarised += 1;
     Arc::new(match &model(db, file).items {
         Items::Contracts(contracts) => Summary::of_contracts(contracts),
         Items::Feature(feature) => Summary::of_feature(file.path(db), feature),
@@ -136,7 +138,7 @@ pub struct FileCheck {
 /// Checks one file. Without an engine, the result contains only the problems of parsing and lowering.
 #[salsa::tracked]
 pub fn check(db: &dyn Db, file: File) -> Arc<FileCheck> {
-    db.counters().count_checked();
+    lock(db.counters()).checked += 1;
     let path: &str = file.path(db);
     let model = model(db, file);
     let Some(engine) = db.engine() else {

@@ -138,6 +138,12 @@ impl Context<'_> {
         value
     }
 
+    /// The argument of a tag that takes exactly one, without a name. Reports it when it is missing, and all others.
+    pub(super) fn single(&mut self, tag: &TagNode, what: &str, example: &str) -> Option<Spanned<ArgValue>> {
+        self.check_args(tag, 1, &[]);
+        self.required(tag, what, example)
+    }
+
     /// The value of `name=`. Reports it when it is missing.
     pub(super) fn required_named(&mut self, tag: &TagNode, name: &str, what: &str, example: &str) -> Option<Spanned<ArgValue>> {
         let value = tag.args.named(name).cloned();

@@ -64,8 +64,7 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
     }
     match tag.name.as_str() {
         "version" => {
-            cx.check_args(tag, 1, &[]);
-            if let Some(value) = cx.required(tag, "a version", "@version(1.0.0)") {
+            if let Some(value) = cx.single(tag, "a version", "@version(1.0.0)") {
                 contract.version = cx.parsed(&value, "version").map(|version| version.value);
             }
         }
@@ -86,8 +85,7 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
         "references" => contract.references.extend(reference(cx, tag)),
         "freshness" => contract.freshness = freshness(cx, tag),
         "retention" => {
-            cx.check_args(tag, 1, &[]);
-            if let Some(value) = cx.required(tag, "a duration", "@retention(730d)") {
+            if let Some(value) = cx.single(tag, "a duration", "@retention(730d)") {
                 contract.retention = cx.parsed(&value, "duration").map(|duration| duration.value);
             }
         }
@@ -99,8 +97,7 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
         }
         "accept" => contract.accepted.extend(accept(cx, tag)),
         "on_fail" => {
-            cx.check_args(tag, 1, &[]);
-            if let Some(value) = cx.required(tag, "a policy", "@on_fail(quarantine)")
+            if let Some(value) = cx.single(tag, "a policy", "@on_fail(quarantine)")
                 && let Some(policy) = cx.policy(&value)
             {
                 contract.on_fail = policy;
@@ -113,8 +110,7 @@ fn contract_tag(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, sp
 
 /// `@classification` of a contract or a field.
 pub(super) fn classification(cx: &mut Context<'_>, tag: &TagNode) -> Option<Classification> {
-    cx.check_args(tag, 1, &[]);
-    let value = cx.required(tag, "a level", "@classification(internal)")?;
+    let value = cx.single(tag, "a level", "@classification(internal)")?;
     cx.one_of(&value, "classification", &Classification::ALL, Classification::as_str)
 }
 
@@ -169,9 +165,8 @@ fn set_key(cx: &mut Context<'_>, tag: &TagNode) -> Option<Key> {
 
 /// The `duplicates=` of `@key` and `@unique`.
 pub(super) fn duplicates(cx: &mut Context<'_>, tag: &TagNode) -> Duplicates {
-    let names = Duplicates::ALL.map(Duplicates::as_str);
-    let choice = tag.args.named("duplicates").and_then(|value| cx.choice(value, "value for `duplicates`", &names));
-    choice.and_then(|word| Duplicates::ALL.into_iter().find(|known| known.as_str() == word.value)).unwrap_or_default()
+    let value = tag.args.named("duplicates");
+    value.and_then(|value| cx.one_of(value, "value for `duplicates`", &Duplicates::ALL, Duplicates::as_str)).unwrap_or_default()
 }
 
 fn rule(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract, spans: &mut Spans, titles: &mut Seen) {

@@ -96,24 +96,15 @@ fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
                 field.rules.enumeration = policy;
             }
         }
-        "pii" => {
-            cx.check_args(tag, 1, &[]);
-            field.sensitivity.pii = cx.required(tag, "a category", "@pii(email)").map(|value| text(&value).value);
-        }
+        "pii" => field.sensitivity.pii = cx.single(tag, "a category", "@pii(email)").map(|value| text(&value).value),
         "access" => {
             cx.check_args(tag, usize::MAX, &[]);
             field.sensitivity.access = cx.required_list(tag, "a role", "@access(support)");
         }
         "classification" => field.sensitivity.classification = classification(cx, tag),
         "mask" => field.sensitivity.mask = mask(cx, tag),
-        "unit" => {
-            cx.check_args(tag, 1, &[]);
-            field.unit = cx.required(tag, "a unit", "@unit(USD)").map(|value| text(&value).value);
-        }
-        "default" => {
-            cx.check_args(tag, 1, &[]);
-            field.default = cx.required(tag, "a value", "@default(0)").map(|value| sql_literal(&value.value));
-        }
+        "unit" => field.unit = cx.single(tag, "a unit", "@unit(USD)").map(|value| text(&value).value),
+        "default" => field.default = cx.single(tag, "a value", "@default(0)").map(|value| sql_literal(&value.value)),
         "deprecated" => field.deprecated = Some(deprecated(cx, tag)),
         _ => {}
     }

@@ -86,7 +86,7 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             (Previous::Step, Some(step)) => tag_of_step(cx, tag, step),
             (Previous::Broken, _) => {}
             (Previous::Source, _) if tag.name == "release" => {
-                let release = step::release(cx, tag).map(|release| Spanned::new(release, tag.range()));
+                let release = step::release(cx, tag);
                 scenario.sources.last_mut().into_iter().for_each(|source| source.releases.extend(release.clone()));
             }
             _ => cx.misplaced(tag, "put it directly below a `@step(…)`"),
@@ -120,29 +120,14 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
             Some(first) => cx.duplicate(tag.name_range, "`@window`", first.range),
             None => scenario.window = read::window(cx, tag),
         },
-        "interval" => match &scenario.interval {
-            Some(first) => cx.duplicate(tag.name_range, "`@interval`", first.range),
-            None => scenario.interval = read::interval(cx, tag),
-        },
-        "schedule" => match &scenario.schedule {
-            Some(first) => cx.duplicate(tag.name_range, "`@schedule`", first.range),
-            None => scenario.schedule = super::schedule::schedule(cx, tag),
-        },
-        "retry" => match &scenario.retry {
-            Some(first) => cx.duplicate(tag.name_range, "`@retry`", first.range),
-            None => scenario.retry = read::retry(cx, tag),
-        },
-        "timeout" => match &scenario.timeout {
-            Some(first) => cx.duplicate(tag.name_range, "`@timeout`", first.range),
-            None => scenario.timeout = read::timeout(cx, tag),
-        },
+        "interval" => once(cx, tag, &mut scenario.interval, read::interval),
+        "schedule" => once(cx, tag, &mut scenario.schedule, super::schedule::schedule),
+        "retry" => once(cx, tag, &mut scenario.retry, read::retry),
+        "timeout" => once(cx, tag, &mut scenario.timeout, read::timeout),
         "resources" if tag.args.named("executors").is_some() => {
             cx.misplaced(tag, "only a step has executors; write `@resources(executors=…)` directly below the `select` of a step");
         }
-        "resources" => match &scenario.resources {
-            Some(first) => cx.duplicate(tag.name_range, "`@resources`", first.range),
-            None => scenario.resources = read::resources(cx, tag),
-        },
+        "resources" => once(cx, tag, &mut scenario.resources, read::resources),
         "synthetic" => match &scenario.synthetic {
             Some(first) => cx.duplicate(tag.name_range, "`@synthetic`", first.range),
             None => scenario.synthetic = Some(read::synthetic(cx, tag)),
@@ -153,28 +138,31 @@ fn tag_below(cx: &mut Context<'_>, tag: &TagNode, scenario: &mut Scenario, previ
     }
 }
 
+/// Reads a tag that may appear once into `value`, or reports that it is there already.
+fn once<T>(
+    cx: &mut Context<'_>,
+    tag: &TagNode,
+    value: &mut Option<Spanned<T>>,
+    read: fn(&mut Context<'_>, &TagNode) -> Option<Spanned<T>>,
+) {
+    match value {
+        Some(first) => cx.duplicate(tag.name_range, &format!("`@{}`", tag.name), first.range),
+        None => *value = read(cx, tag),
+    }
+}
+
 fn tag_of_step(cx: &mut Context<'_>, tag: &TagNode, step: &mut StepUse) {
     if step::body_tag(cx, tag, &mut step.body, &mut step.on_fail) {
         return;
     }
-    let spanned = |value| Spanned::new(value, tag.range());
     match tag.name.as_str() {
-        "release" => step.releases.extend(step::release(cx, tag).map(|release| Spanned::new(release, tag.range()))),
-        "min_group" => match &step.min_group {
-            Some(first) => cx.duplicate(tag.name_range, "`@min_group`", first.range),
-            None => step.min_group = step::min_group(cx, tag).map(spanned),
-        },
+        "release" => step.releases.extend(step::release(cx, tag)),
+        "min_group" => once(cx, tag, &mut step.min_group, step::min_group),
         "resources" if tag.args.named("priority").is_some() => {
             cx.misplaced(tag, "only a whole run has a priority; write `@resources(priority=…)` above the first step");
         }
-        "resources" => match &step.resources {
-            Some(first) => cx.duplicate(tag.name_range, "`@resources`", first.range),
-            None => step.resources = read::resources(cx, tag),
-        },
-        _ => match &step.contract {
-            Some(first) => cx.duplicate(tag.name_range, "`@contract`", first.range),
-            None => step.contract = step::contract_name(cx, tag),
-        },
+        "resources" => once(cx, tag, &mut step.resources, read::resources),
+        _ => once(cx, tag, &mut step.contract, step::contract_name),
     }
 }
 

@@ -247,10 +247,8 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
 }
 
 pub(super) fn interval(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<IntervalUnit>> {
-    cx.check_args(tag, 1, &[]);
-    let value = cx.required(tag, "an interval", "@interval(day)")?;
-    let unit = cx.choice(&value, "interval", &IntervalUnit::ALL.map(IntervalUnit::as_str))?;
-    IntervalUnit::ALL.into_iter().find(|known| known.as_str() == unit.value).map(|known| Spanned::new(known, tag.range()))
+    let value = cx.single(tag, "an interval", "@interval(day)")?;
+    cx.one_of(&value, "interval", &IntervalUnit::ALL, IntervalUnit::as_str).map(|unit| Spanned::new(unit, tag.range()))
 }
 
 pub(super) fn retry(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Retry>> {
@@ -262,8 +260,7 @@ pub(super) fn retry(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Retry
 }
 
 pub(super) fn timeout(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Duration>> {
-    cx.check_args(tag, 1, &[]);
-    let value = cx.required(tag, "the maximum duration of a run", "@timeout(1h)")?;
+    let value = cx.single(tag, "the maximum duration of a run", "@timeout(1h)")?;
     cx.parsed(&value, "duration").map(|duration| Spanned::new(duration.value, tag.range()))
 }
 

@@ -131,22 +131,22 @@ fn columns(cx: &mut Context<'_>, item: &SyntaxNode, kind: SyntaxKind) -> Vec<(Sp
 
 /// The name in `@contract(Name)`.
 pub(super) fn contract_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<String>> {
-    cx.check_args(tag, 1, &[]);
-    cx.required(tag, "a contract", "@contract(Name)").map(|value| text(&value))
+    cx.single(tag, "a contract", "@contract(Name)").map(|value| text(&value))
 }
 
 /// `@release` below a step of a scenario.
-pub(super) fn release(cx: &mut Context<'_>, tag: &TagNode) -> Option<Release> {
+pub(super) fn release(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Release>> {
     const EXAMPLE: &str = "@release(field, because=\"why\", by=\"@who\", until=2027-01-31)";
     cx.check_args(tag, 1, &["because", "by", "until"]);
     let field = cx.required(tag, "the sensitive field", EXAMPLE)?;
     let because = cx.required_named(tag, "because", "`because=`, a reason", EXAMPLE)?;
     let by = cx.required_named(tag, "by", "`by=`, the responsible person or role", EXAMPLE)?;
-    Some(Release { field: text(&field).value, because: text(&because).value, by: text(&by).value, until: until(cx, tag) })
+    let release = Release { field: text(&field).value, because: text(&because).value, by: text(&by).value, until: until(cx, tag) };
+    Some(Spanned::new(release, tag.range()))
 }
 
 /// `@min_group` below a step of a scenario.
-pub(super) fn min_group(cx: &mut Context<'_>, tag: &TagNode) -> Option<MinGroup> {
+pub(super) fn min_group(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<MinGroup>> {
     const EXAMPLE: &str = "@min_group(10, of=person_id)";
     cx.check_args(tag, 1, &["of"]);
     let size = cx.required(tag, "the smallest number of members", EXAMPLE)?;
@@ -156,5 +156,5 @@ pub(super) fn min_group(cx: &mut Context<'_>, tag: &TagNode) -> Option<MinGroup>
         cx.invalid(&Spanned::new(size.value.to_string(), size.range), "number of members", "write a number greater than 1");
         return None;
     }
-    Some(MinGroup { size: size.value, of: text(&of).value })
+    Some(Spanned::new(MinGroup { size: size.value, of: text(&of).value }, tag.range()))
 }

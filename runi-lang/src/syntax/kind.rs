@@ -5,7 +5,6 @@ pub enum RuniLanguage {}
 
 pub type SyntaxNode = rowan::SyntaxNode<RuniLanguage>;
 pub type SyntaxToken = rowan::SyntaxToken<RuniLanguage>;
-pub type SyntaxElement = rowan::SyntaxElement<RuniLanguage>;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident,)*) => {

@@ -30,7 +30,7 @@ pub mod text;
 pub mod write;
 
 pub use decode::{MAX_BYTES, decode};
-pub use kind::{SyntaxElement, SyntaxKind, SyntaxNode, SyntaxToken};
+pub use kind::{SyntaxKind, SyntaxNode, SyntaxToken};
 pub use parser::{MAX_PROBLEMS, parse};
 pub use problem::Problem;
 pub use rowan::GreenNode;

@@ -15,8 +15,7 @@ pub struct Budget {
 
 impl Budget {
     pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
-        let Some(table) = reader.table(root, "budget") else { return Self::default() };
-        reader.only(table, "`[budget]`", &["warn", "stop"]);
+        let Some(table) = reader.section(root, "budget", &["warn", "stop"]) else { return Self::default() };
         let mut amount = |key: &str| {
             let value = table.get(key)?;
             let number = match value.get_ref() {

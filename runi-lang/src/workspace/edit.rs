@@ -3,7 +3,7 @@
 use super::index::{Index, Space};
 use super::report::SHOWN_PER_FILE;
 use super::{OpenError, Workspace};
-use crate::db::{self, Dependency};
+use crate::db::Dependency;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
@@ -48,8 +48,7 @@ impl Workspace {
     /// Updates the index, and adds those of these files whose checks have looked up something that is different now.
     fn add_outdated(&mut self, texts: &BTreeMap<&str, &Arc<str>>, paths: &mut Vec<Arc<str>>) {
         if self.index_is_stale {
-            self.rebuild_index();
-            db::set_world(&mut self.db, &self.index, &self.settings.environment, &self.settings.herds);
+            self.update_world();
         }
         let files = texts.keys().filter_map(|path| self.files.get_key_value(*path));
         paths.extend(files.filter(|(_, file)| !self.dependencies_unchanged(file)).map(|(path, _)| Arc::clone(path)));

@@ -129,8 +129,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     herd.budget = Budget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
     herd.approvals = read_approvals(&mut reader, &root);
-    if let Some(table) = reader.table(&root, "isolation") {
-        reader.only(table, "`[isolation]`", &["network", "nodes", "tolerates", "strict"]);
+    if let Some(table) = reader.section(&root, "isolation", &["network", "nodes", "tolerates", "strict"]) {
         herd.isolation.network = read_network(&mut reader, table);
         herd.isolation.strict = reader.boolean(table, "strict").unwrap_or_default();
         herd.isolation.tolerates = reader.strings(table, "tolerates").into_iter().flatten().map(toml::Spanned::into_inner).collect();
@@ -142,15 +141,13 @@ pub fn read(path: &str, text: &str) -> Reading {
         if is_secret_reference(secret.get_ref()) {
             herd.secrets.push(secret.into_inner());
         } else {
-            let place = reader.place(&secret);
-            reader.problems.push(problems::literal_secret(place, "secrets"));
+            reader.problems.push(problems::literal_secret(reader.place(&secret), "secrets"));
         }
     }
     read_masking(&mut reader, &root, &mut herd.masking);
     herd.denies_inference = read_inference(&mut reader, &root);
     herd.processing = Processing::read(&mut reader, &root);
-    if let Some(table) = reader.table(&root, "permissions") {
-        reader.only(table, "`[permissions]`", &["raw_quarantine"]);
+    if let Some(table) = reader.section(&root, "permissions", &["raw_quarantine"]) {
         herd.permissions.raw_quarantine = reader.boolean(table, "raw_quarantine").unwrap_or_default();
     }
     let name_range = name.as_ref().map(span_of);
@@ -187,8 +184,7 @@ fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
 }
 
 fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas) {
-    let Some(table) = reader.table(root, "quotas") else { return };
-    reader.only(table, "`[quotas]`", &["cpu", "memory", "io", "slices"]);
+    let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else { return };
     let mut amount = |key: &str, wanted: &str, parse: fn(&str) -> Option<u64>| {
         let value = table.get(key)?;
         let text = match value.get_ref() {
@@ -230,8 +226,7 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
 }
 
 fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
-    let Some(table) = reader.table(root, "approvals") else { return 0 };
-    reader.only(table, "`[approvals]`", &["required"]);
+    let Some(table) = reader.section(root, "approvals", &["required"]) else { return 0 };
     let Some(value) = table.get("required") else { return 0 };
     let required = value.get_ref().as_integer().and_then(|number| number.as_str().parse().ok()).filter(|number| *number <= MAX_APPROVALS);
     if required.is_none() {
@@ -257,8 +252,7 @@ fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Per
 }
 
 fn read_masking(reader: &mut Reader<'_>, root: &DeTable<'_>, masking: &mut Masking) {
-    let Some(table) = reader.table(root, "masking") else { return };
-    reader.only(table, "`[masking]`", &["key", "encryption_key", "policy"]);
+    let Some(table) = reader.section(root, "masking", &["key", "encryption_key", "policy"]) else { return };
     (masking.key, masking.encryption_key) = read_keys(reader, table, "key");
     let Some(policy) = reader.table(table, "policy") else { return };
     for (category, value) in policy.iter() {

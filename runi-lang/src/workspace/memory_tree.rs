@@ -3,7 +3,7 @@
 use super::files::{Entry, FileTree, Scope, Stat, is_below};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 
 /// A tree in memory, for tests and for the examples in the documentation.
 #[derive(Debug, Default)]
@@ -13,8 +13,7 @@ pub struct MemoryTree {
 
 #[derive(Debug, Default)]
 struct MemoryState {
-    files: BTreeMap<String, Arc<[u8]>>,
-    times: BTreeMap<String, u64>,
+    files: BTreeMap<String, (Vec<u8>, Stat)>,
     clock: u64,
 }
 
@@ -33,10 +32,10 @@ impl MemoryTree {
 
     pub fn write(&self, path: impl Into<String>, text: impl Into<Vec<u8>>) {
         let state = &mut *self.lock();
-        let path = path.into();
+        let text: Vec<u8> = text.into();
         state.clock += 1;
-        state.times.insert(path.clone(), state.clock);
-        state.files.insert(path, text.into().into());
+        let stat = Stat { size: text.len() as u64, modified_ns: state.clock, is_dir: false };
+        state.files.insert(path.into(), (text, stat));
     }
 
     pub fn remove(&self, path: &str) {
@@ -46,24 +45,20 @@ impl MemoryTree {
 
 impl FileTree for MemoryTree {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
-        let MemoryState { files, times, .. } = &*self.lock();
-        let entry = |(path, text): (&String, &Arc<[u8]>)| {
-            let role = scope.role(path)?;
-            let modified_ns = times.get(path).copied().unwrap_or_default();
-            Some(Entry { path: path.as_str().into(), role, stat: Stat { size: text.len() as u64, modified_ns, is_dir: false } })
+        let entry = |(path, (_, stat)): (&String, &(Vec<u8>, Stat))| {
+            Some(Entry { role: scope.role(path)?, path: path.as_str().into(), stat: *stat })
         };
-        Ok(files.iter().filter_map(entry).collect())
+        Ok(self.lock().files.iter().filter_map(entry).collect())
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        self.lock().files.get(path).map(|text| text.to_vec()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.lock().files.get(path).map(|(text, _)| text.clone()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn stat(&self, path: &str) -> Option<Stat> {
-        let MemoryState { files, times, .. } = &*self.lock();
-        if let Some(text) = files.get(path) {
-            let modified_ns = times.get(path).copied().unwrap_or_default();
-            return Some(Stat { size: text.len() as u64, modified_ns, is_dir: false });
+        let files = &self.lock().files;
+        if let Some((_, stat)) = files.get(path) {
+            return Some(*stat);
         }
         let is_dir = files.keys().any(|file| is_below(file, path));
         is_dir.then_some(Stat { size: 0, modified_ns: 0, is_dir: true })

@@ -74,6 +74,12 @@ pub enum OpenError {
     List { source: std::io::Error },
 }
 
+impl OpenError {
+    fn io(path: &str) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+}
+
 /// A tree of files with a `Runi.toml`, in one environment.
 #[derive(Debug)]
 pub struct Workspace {
@@ -219,9 +225,7 @@ impl Workspace {
     /// The file of a herd.
     #[must_use]
     pub fn herd_path(&self, name: &str) -> Option<&str> {
-        let is_called =
-            |file: &FileState| file.herd.as_ref().is_some_and(|found| found.herd.as_ref().is_some_and(|herd| herd.name == name));
-        self.files.iter().find(|(_, file)| is_called(file)).map(|(path, _)| path.as_ref())
+        self.files.iter().find(|(_, file)| file.herd().is_some_and(|herd| herd.name == name)).map(|(path, _)| path.as_ref())
     }
 
     #[must_use]
@@ -294,8 +298,7 @@ impl Workspace {
         let world = self.world_key();
         let same_world = self.checked_world == Some(world);
         let exports_changed = std::mem::take(&mut self.exports_changed);
-        self.rebuild_index();
-        db::set_world(&mut self.db, &self.index, &self.settings.environment, &self.settings.herds);
+        self.update_world();
 
         let mut paths = self.files_to_check(&scanned.changed, same_world, exports_changed);
         let mut checked_anything = false;
@@ -308,8 +311,7 @@ impl Workspace {
             // If a check fails, the next run must not rely on the stored results.
             self.checked_world = None;
             if self.update_flows(&paths)? {
-                self.rebuild_index();
-                db::set_world(&mut self.db, &self.index, &self.settings.environment, &self.settings.herds);
+                self.update_world();
                 paths.extend(self.files_to_check(&[], same_world, true));
                 paths.sort_unstable();
                 paths.dedup();
@@ -400,18 +402,19 @@ impl Workspace {
         Ok(())
     }
 
-    fn rebuild_index(&mut self) {
-        if !self.index_is_stale {
-            return;
-        }
+    /// Gives the database the settings and the index, which is built again if it is stale.
+    fn update_world(&mut self) {
         let indexed = |(path, file): (&Arc<str>, &FileState)| index::IndexedFile {
             path: Arc::clone(path),
             exports: Arc::clone(&file.exports),
             summary: file.summary.clone(),
             flows: Arc::clone(&file.flows),
         };
-        self.index = Arc::new(Index::new(self.files.iter().map(indexed).collect()));
-        self.index_is_stale = false;
+        if self.index_is_stale {
+            self.index = Arc::new(Index::new(self.files.iter().map(indexed).collect()));
+            self.index_is_stale = false;
+        }
+        db::set_world(&mut self.db, &self.index, &self.settings.environment, &self.settings.herds);
     }
 
     /// Records that the exports of a file changed.

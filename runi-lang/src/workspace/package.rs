@@ -20,15 +20,11 @@ impl Package {
     /// # Errors
     /// When there is no `Runi.toml`, or a file cannot be read.
     pub fn of(tree: &dyn FileTree) -> Result<Self, OpenError> {
-        let io = |path: &str| {
-            let path = path.to_owned();
-            move |source| OpenError::Io { path, source }
-        };
-        let text = tree.read(manifest::FILE).map_err(io(manifest::FILE))?;
+        let text = tree.read(manifest::FILE).map_err(OpenError::io(manifest::FILE))?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
         let mut files = BTreeMap::new();
         for entry in tree.list(&Scope::of(&manifest)).map_err(|source| OpenError::List { source })? {
-            let bytes = tree.read(&entry.path).map_err(io(&entry.path))?;
+            let bytes = tree.read(&entry.path).map_err(OpenError::io(&entry.path))?;
             let shared = match entry.role {
                 Role::Contract => Some(bytes),
                 Role::Feature => without_scenarios(&decode(&bytes).0).map(String::into_bytes),

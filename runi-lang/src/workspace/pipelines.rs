@@ -48,14 +48,14 @@ impl Workspace {
 
     /// The pipelines of these scenarios, in the same order. Scenarios with errors are left out.
     pub(super) fn build(&self, engine: &dyn SqlEngine, scenarios: &[(&str, &ScenarioFacts)]) -> Vec<Pipeline> {
-        let lookup = PipelineLookup::new(self);
+        let lookup = self.lookup();
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         let sensitive = SensitiveColumns::new(&all, &links);
         let paths: BTreeSet<&str> = scenarios.iter().map(|(path, _)| *path).collect();
         let build_file = |path: &str| {
             let Some(feature) = lookup.feature(path) else { return Vec::new() };
-            let text = lookup.files.text(path).unwrap_or_default();
+            let text = lookup.text(path).unwrap_or_default();
             let lines = LineIndex::new(&text);
             let line_of = |offset: u32| u32::try_from(lines.position(offset.into()).line).unwrap_or(u32::MAX);
             build_pipelines(path, &feature, &lookup, engine, &line_of)
@@ -85,29 +85,37 @@ impl Workspace {
 
     /// The model of a file. If no check needed it, it is read without the database, so that the counts of a check do not change.
     pub(crate) fn model(&self, path: &str) -> Option<Arc<Model>> {
-        SourceFiles::new(self).model(path)
+        self.lookup().model(path)
     }
 
     /// Access to the workspace for building pipelines. Unlike the checks, it can read the bodies of steps.
     #[must_use]
     pub fn lookup(&self) -> PipelineLookup<'_> {
-        PipelineLookup::new(self)
+        PipelineLookup {
+            environment: self.environment(),
+            index: &self.index,
+            herds: &self.settings.herds,
+            files: &self.files,
+            tree: self.tree.as_ref(),
+            db: Mutex::new(self.db.clone()),
+            features: Mutex::default(),
+        }
     }
 }
 
-/// The files of a workspace, for several threads.
+/// Access to a checked workspace, including the bodies of steps, for several threads.
 #[derive(Debug)]
-struct SourceFiles<'w> {
+pub struct PipelineLookup<'w> {
+    environment: &'w Environment,
+    index: &'w Index,
+    herds: &'w Herds,
     files: &'w BTreeMap<Arc<str>, FileState>,
     tree: &'w dyn FileTree,
     db: Mutex<Database>,
+    features: Mutex<BTreeMap<String, Option<Arc<FeatureFile>>>>,
 }
 
-impl<'w> SourceFiles<'w> {
-    fn new(workspace: &'w Workspace) -> Self {
-        Self { files: &workspace.files, tree: workspace.tree.as_ref(), db: Mutex::new(workspace.db.clone()) }
-    }
-
+impl PipelineLookup<'_> {
     fn text(&self, path: &str) -> Option<Arc<str>> {
         match self.files.get(path)?.input {
             Some(input) => Some(Arc::clone(input.text(&*runi_model::lock(&self.db)))),
@@ -122,28 +130,6 @@ impl<'w> SourceFiles<'w> {
             None => Some(Arc::new(read_model(path, file.role.grammar()?, &self.text(path)?))),
         }
     }
-}
-
-/// Access to a checked workspace, including the bodies of steps.
-#[derive(Debug)]
-pub struct PipelineLookup<'w> {
-    environment: &'w Environment,
-    index: &'w Index,
-    herds: &'w Herds,
-    files: SourceFiles<'w>,
-    features: Mutex<BTreeMap<String, Option<Arc<FeatureFile>>>>,
-}
-
-impl<'w> PipelineLookup<'w> {
-    fn new(workspace: &'w Workspace) -> Self {
-        Self {
-            environment: workspace.environment(),
-            index: &workspace.index,
-            herds: &workspace.settings.herds,
-            files: SourceFiles::new(workspace),
-            features: Mutex::default(),
-        }
-    }
 
     /// Each file is read once, unless two threads need it at the same time.
     #[must_use]
@@ -152,7 +138,7 @@ impl<'w> PipelineLookup<'w> {
         if let Some(known) = features().get(path) {
             return known.clone();
         }
-        let feature = self.files.model(path).and_then(|model| model.items.feature().cloned());
+        let feature = self.model(path).and_then(|model| model.items.feature().cloned());
         features().insert(path.to_owned(), feature.clone());
         feature
     }

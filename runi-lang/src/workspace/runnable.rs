@@ -154,8 +154,7 @@ impl Workspace {
             open.extend(self.dependencies(&path));
         }
         for (path, file) in &self.files {
-            let herd = file.herd.as_ref().and_then(|reading| reading.herd.as_ref());
-            if herd.is_some_and(|herd| herds.contains(&herd.name)) {
+            if file.herd().is_some_and(|herd| herds.contains(&herd.name)) {
                 used.insert(path.to_string());
             }
         }

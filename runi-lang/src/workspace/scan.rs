@@ -8,7 +8,7 @@ use crate::db;
 use crate::db::{File, FileCheck};
 use crate::syntax;
 use rayon::prelude::*;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::syntax::file_too_large;
 use runi_model::diagnostics::workspace as problems;
 use runi_state as state;
@@ -47,6 +47,10 @@ impl FileState {
     /// Whether this is a contract or feature with a valid text.
     pub(super) fn is_readable(&self) -> bool {
         self.role.grammar().is_some() && self.unreadable.is_none()
+    }
+
+    pub(super) fn herd(&self) -> Option<&herd::Herd> {
+        self.herd.as_ref()?.herd.as_ref()
     }
 
     fn empty(role: Role) -> Self {
@@ -121,11 +125,7 @@ fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<Cache> {
 impl Workspace {
     /// Reads `Runi.toml` and `Runi.lock`.
     pub(super) fn refresh_settings(&mut self) -> Result<(), OpenError> {
-        let io = |path: &str| {
-            let path = path.to_owned();
-            move |source| OpenError::Io { path, source }
-        };
-        let bytes = self.tree.read(manifest::FILE).map_err(io(manifest::FILE))?;
+        let bytes = self.tree.read(manifest::FILE).map_err(OpenError::io(manifest::FILE))?;
         let text: Arc<str> = String::from_utf8_lossy(&bytes).into();
         let reading = if text == self.settings.text && !text.is_empty() {
             std::mem::take(&mut self.settings.reading)
@@ -138,7 +138,7 @@ impl Workspace {
         };
         let lock_text = match self.tree.read(lock::FILE) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            read => Some(read.map_err(io(lock::FILE))?),
+            read => Some(read.map_err(OpenError::io(lock::FILE))?),
         };
         let lock_text = lock_text.as_deref().map(String::from_utf8_lossy);
         let lock = lock::Lock::read(lock_text.as_deref());
@@ -251,9 +251,8 @@ impl Workspace {
     }
 
     fn collect_herds(&mut self) {
-        let readings = self.files.values().filter_map(|file| file.herd.as_ref()?.herd.as_ref());
         let mut herds = db::Herds::new();
-        for herd in readings {
+        for herd in self.files.values().filter_map(FileState::herd) {
             herds.entry(herd.name.clone()).or_insert_with(|| Arc::new(herd.clone()));
         }
         if *self.settings.herds != herds {
@@ -308,7 +307,7 @@ impl Workspace {
         if file.input.is_some() || file.unreadable.is_some() {
             return Ok(file.input.filter(|_| file.unreadable.is_none()));
         }
-        let bytes = self.tree.read(path).map_err(|source| OpenError::Io { path: path.to_string(), source })?;
+        let bytes = self.tree.read(path).map_err(OpenError::io(path))?;
         match decode(path, &bytes) {
             Ok(text) => file.input = Some(db::add_file(&self.db, path, kind, text)),
             Err(problem) => file.unreadable = Some(problem),
@@ -334,8 +333,4 @@ impl Workspace {
             meanwhile()
         })
     }
-}
-
-pub(super) fn herd_name_range(file: &FileState) -> Option<TextRange> {
-    file.herd.as_ref()?.name_range
 }

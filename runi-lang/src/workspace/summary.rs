@@ -45,12 +45,6 @@ impl Summary {
             scenarios: file.scenarios.iter().map(head).collect(),
         }
     }
-
-    /// Equal summaries have equal digests.
-    #[must_use]
-    pub fn digest(&self) -> [u8; 32] {
-        *blake3::hash(&serde_json::to_vec(self).unwrap_or_default()).as_bytes()
-    }
 }
 
 fn head(scenario: &Scenario) -> ScenarioHead {

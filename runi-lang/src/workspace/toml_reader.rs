@@ -49,22 +49,27 @@ impl<'p> Reader<'p> {
     pub(super) fn only(&mut self, table: &DeTable<'_>, of: &str, known: &[&str]) {
         for (key, _) in table.iter() {
             if !known.contains(&key.get_ref().as_ref()) {
-                let place = self.place(key);
-                self.problems.push(problems::unknown_key(place, key.get_ref(), of, known));
+                self.problems.push(problems::unknown_key(self.place(key), key.get_ref(), of, known));
             }
         }
     }
 
     /// Reports that `value` is not `wanted`.
     pub(super) fn wrong<T>(&mut self, value: &Spanned<T>, what: &str, wanted: &str) {
-        let place = self.place(value);
-        self.problems.push(problems::wrong_value(place, what, wanted));
+        self.problems.push(problems::wrong_value(self.place(value), what, wanted));
     }
 
     /// The table under `key`. It may be missing, but not have another type.
     pub(super) fn table<'t, 'i>(&mut self, parent: &'t DeTable<'i>, key: &str) -> Option<&'t DeTable<'i>> {
         let value = parent.get(key)?;
         self.as_table(value, key)
+    }
+
+    /// As [`Self::table`], for a `[key]` at the top of a file. Reports its keys that are not in `known`.
+    pub(super) fn section<'t, 'i>(&mut self, root: &'t DeTable<'i>, key: &str, known: &[&str]) -> Option<&'t DeTable<'i>> {
+        let table = self.table(root, key)?;
+        self.only(table, &format!("`[{key}]`"), known);
+        Some(table)
     }
 
     pub(super) fn as_table<'t, 'i>(&mut self, value: &'t Value<'i>, what: &str) -> Option<&'t DeTable<'i>> {
@@ -81,6 +86,16 @@ impl<'p> Reader<'p> {
     pub(super) fn string(&mut self, parent: &DeTable<'_>, key: &str) -> Option<Spanned<String>> {
         let value = parent.get(key)?;
         self.as_string(value, key).map(|text| Spanned::new(value.span(), text))
+    }
+
+    /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the value is not `wanted`.
+    pub(super) fn parsed<T>(&mut self, parent: &DeTable<'_>, key: &str, wanted: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        let text = self.string(parent, key)?;
+        let parsed = parse(text.get_ref());
+        if parsed.is_none() {
+            self.wrong(&text, key, wanted);
+        }
+        parsed
     }
 
     pub(super) fn as_string(&mut self, value: &Value<'_>, what: &str) -> Option<String> {

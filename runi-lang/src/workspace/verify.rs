@@ -7,7 +7,6 @@ use super::files::{FileTree, Scope, leaves_workspace};
 use super::index::Space;
 use super::links::DiskLinks;
 use super::manifest;
-use super::scan::herd_name_range;
 use super::{Environment, Workspace};
 use crate::check::{Requirement, RequirementKind, ScenarioFacts, check_across_scenarios, check_ends};
 use globset::GlobSet;
@@ -64,8 +63,9 @@ impl Workspace {
     fn herd_clashes(&self, found: &mut Vec<Diagnostic>) {
         let mut first: BTreeMap<&str, Place> = BTreeMap::new();
         for (path, file) in &self.files {
-            let Some(herd) = file.herd.as_ref().and_then(|reading| reading.herd.as_ref()) else { continue };
-            let place = herd_name_range(file).map_or_else(|| Place::file(path.as_ref()), |range| Place::range(path.as_ref(), range));
+            let Some(herd) = file.herd() else { continue };
+            let range = file.herd.as_ref().and_then(|reading| reading.name_range);
+            let place = range.map_or_else(|| Place::file(path.as_ref()), |range| Place::range(path.as_ref(), range));
             match first.get(herd.name.as_str()) {
                 Some(earlier) => found.push(problems::duplicate_herd(place, &herd.name, earlier.clone())),
                 None => {
@@ -295,7 +295,7 @@ impl<'w> Disk<'w> {
                 differs = true;
                 nearest(part, names.iter().map(String::as_str))?
             };
-            found = if found.is_empty() { name.to_owned() } else { format!("{found}/{name}") };
+            found = join(&found, name);
         }
         let on_disk = (differs && self.tree.stat(&found).is_some_and(|stat| !stat.is_dir)).then_some(found);
         on_disk.or_else(|| nearest(path, self.written.iter().copied()).map(str::to_owned))

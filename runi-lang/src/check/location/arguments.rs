@@ -34,7 +34,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports that `expected` is missing, at a misspelled argument or at the tag.
-    pub(super) fn report_missing(&mut self, expected: &str, help: &str) {
+    fn report_missing(&mut self, expected: &str, help: &str) {
         let is_known = |key: &str| {
             ["type", "contract", "on", "name", "mode", "by", "delete", "partition", "metadata", "deletion_vectors", "time_travel"]
                 .contains(&key)
@@ -48,6 +48,15 @@ impl Arguments<'_, '_> {
             }
             None => self.report(self.tag.clone(), format!("`{expected}=` is missing"), help),
         }
+    }
+
+    /// The argument `key=`. Reports it when it is missing.
+    pub(super) fn required(&mut self, key: &str, help: &str) -> Option<Argument> {
+        let value = self.values.get(key).cloned();
+        if value.is_none() {
+            self.report_missing(key, help);
+        }
+        value
     }
 
     pub(super) fn location(&mut self) -> Option<Location> {
@@ -97,10 +106,7 @@ impl Arguments<'_, '_> {
     }
 
     pub(super) fn path(&mut self) -> Option<String> {
-        let Some(value) = self.values.get("path").cloned() else {
-            self.report_missing("path", "name the file: `path=\"data/….csv\"`");
-            return None;
-        };
+        let value = self.required("path", "name the file: `path=\"data/….csv\"`")?;
         self.check_path(value)
     }
 
@@ -203,14 +209,9 @@ impl Arguments<'_, '_> {
     /// `table="sales.orders"` of the database of `connection=`.
     pub(super) fn database_table(&mut self) -> Option<Location> {
         let environment = self.ctx.lookup.environment();
-        let Some(connection) = self.values.get("connection").cloned() else {
-            self.report_missing("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines");
-            return None;
-        };
-        let Some(table) = self.values.get("table").cloned() else {
-            self.report_missing("table", "name the table: `table=\"sales.orders\"`");
-            return None;
-        };
+        let connection =
+            self.required("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
+        let table = self.required("table", "name the table: `table=\"sales.orders\"`")?;
         let Some(found) = environment.connections.get(&connection.text) else {
             let known: Vec<String> = environment.connections.keys().cloned().collect();
             let help = match nearest(&connection.text, &known) {

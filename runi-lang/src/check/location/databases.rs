@@ -9,10 +9,7 @@ use runi_model::ir::{Format, Location, POSTGRES, System, scheme};
 impl Arguments<'_, '_> {
     /// `table=` of the database of `connection=`, or of the file at `path=`.
     pub(super) fn table_of(&mut self, system: System) -> Option<Location> {
-        let Some(table) = self.values.get("table").cloned() else {
-            self.report_missing("table", "name the table: `table=orders`");
-            return None;
-        };
+        let table = self.required("table", "name the table: `table=orders`")?;
         if system.table(&table.text).is_none() {
             let help = if system.has_schemas() { "write `name` or `schema.name`" } else { "write the name without a schema" };
             let help = format!("{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`");
@@ -23,10 +20,7 @@ impl Arguments<'_, '_> {
         if matches!(system, System::MySql | System::Snowflake) {
             return self.database_table();
         }
-        let Some(path) = self.values.get("path").cloned() else {
-            self.report_missing("path", "name the file of the database: `path=\"data/shop.db\"`");
-            return None;
-        };
+        let path = self.required("path", "name the file of the database: `path=\"data/shop.db\"`")?;
         if scheme(&path.text).is_some() {
             self.report(path.place, format!("a file of {system} must be on the local disk"), "write a path instead of the address");
             return None;

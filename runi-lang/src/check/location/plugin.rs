@@ -52,10 +52,7 @@ impl<'a> Arguments<'_, 'a> {
 
     /// The path becomes part of a local one if an environment has a place of its own for outputs.
     fn connector_path(&mut self) -> Option<String> {
-        let Some(path) = self.values.get("path").cloned() else {
-            self.report_missing("path", "name what the connector reads or writes, such as `path=\"customers\"`");
-            return None;
-        };
+        let path = self.required("path", "name what the connector reads or writes, such as `path=\"customers\"`")?;
         if path.text.split(['/', '\\']).any(|part| matches!(part, "" | "." | "..")) || path.text.contains(['*', '?']) {
             let help = "write names with `/` between them, such as `v2/customers`, and everything else as an option of the connector";
             self.report(path.place, format!("`{}` is not a valid path for a connector", path.text), help);

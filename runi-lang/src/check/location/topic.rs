@@ -9,14 +9,9 @@ impl Arguments<'_, '_> {
     /// `topic="orders"` at the brokers of `connection=`.
     pub(super) fn topic(&mut self) -> Option<Location> {
         let environment = self.ctx.lookup.environment();
-        let Some(connection) = self.values.get("connection").cloned() else {
-            self.report_missing("connection", "name the brokers: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines");
-            return None;
-        };
-        let Some(name) = self.values.get("topic").cloned() else {
-            self.report_missing("topic", "name the topic: `topic=\"orders\"`");
-            return None;
-        };
+        let connection =
+            self.required("connection", "name the brokers: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
+        let name = self.required("topic", "name the topic: `topic=\"orders\"`")?;
         let found = environment.connections.get(&connection.text);
         let section = format!("`[env.{}.connections.{}]` in `Runi.toml`", environment.name, connection.text);
         let Some(brokers) = found.and_then(|found| Brokers::parse(&found.url)) else {

@@ -10,7 +10,6 @@ impl Parser<'_> {
         self.title();
         if self.next_here().is_some_and(|token| token.kind == SyntaxKind::Ident && self.token_text(token) == "with") {
             self.take();
-            self.trivia();
             self.start(SyntaxKind::ArgList);
             self.argument_items(true);
             self.finish();
@@ -20,20 +19,14 @@ impl Parser<'_> {
         }
         while let Some(token) = self.next() {
             match token.kind {
-                SyntaxKind::Pipe => {
-                    self.trivia();
-                    self.table();
-                }
+                SyntaxKind::Pipe => self.table(),
                 SyntaxKind::BecomeKw => {
                     self.take();
                     if self.next_here().is_some() {
                         self.unexpected("unexpected text after `become`", "put `become` on a line of its own");
                     }
                 }
-                SyntaxKind::NarrationKw if self.table_follows_line() => {
-                    self.trivia();
-                    self.narration(SyntaxKind::TableName);
-                }
+                SyntaxKind::NarrationKw if self.table_follows_line() => self.narration(SyntaxKind::TableName),
                 SyntaxKind::Ident | SyntaxKind::Punct | SyntaxKind::DoubleQuoted | SyntaxKind::Number | SyntaxKind::Cell => {
                     self.unexpected(
                         "unexpected text in `Examples:`",
@@ -57,7 +50,6 @@ impl Parser<'_> {
     fn table(&mut self) {
         self.start(SyntaxKind::Table);
         while self.at(SyntaxKind::Pipe) {
-            self.trivia();
             self.start(SyntaxKind::TableRow);
             self.bump();
             while self.next_here().is_some_and(|token| matches!(token.kind, SyntaxKind::Pipe | SyntaxKind::Cell)) {

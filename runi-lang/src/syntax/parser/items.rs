@@ -10,7 +10,7 @@ use runi_model::types::NAMES;
 
 impl Parser<'_> {
     pub(super) fn root(&mut self) {
-        self.start(SyntaxKind::Root);
+        self.builder.start_node(SyntaxKind::Root.into());
         while let Some(token) = self.next() {
             self.trivia();
             match token.kind {
@@ -55,7 +55,6 @@ impl Parser<'_> {
     fn item(&mut self, node: SyntaxKind, keyword: SyntaxKind) {
         self.start(node);
         while self.at(SyntaxKind::TagName) {
-            self.trivia();
             self.tag(SyntaxKind::Root);
         }
         let is_wrong_file = (keyword == SyntaxKind::ContractKw) != (self.kind == FileKind::Contract);
@@ -156,7 +155,6 @@ impl Parser<'_> {
     /// Puts a field without a name into an error node, so that it is reported once.
     fn nameless_field(&mut self) {
         let start = TextRange::empty(self.range_of(self.next()).start());
-        self.trivia();
         self.start(SyntaxKind::Error);
         self.take();
         while self.next_here().is_some() {
@@ -196,10 +194,7 @@ impl Parser<'_> {
         }
         while let Some(token) = self.next_here() {
             match token.kind {
-                SyntaxKind::TagName => {
-                    self.trivia();
-                    self.tag(SyntaxKind::Field);
-                }
+                SyntaxKind::TagName => self.tag(SyntaxKind::Field),
                 SyntaxKind::DoubleQuoted => self.wrap(SyntaxKind::Description),
                 _ => self.unexpected(
                     "unexpected text in a field",

@@ -68,7 +68,9 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Begins a node at the next token that is not trivia.
     fn start(&mut self, kind: SyntaxKind) {
+        self.trivia();
         self.builder.start_node(kind.into());
     }
 
@@ -205,26 +207,21 @@ impl<'a> Parser<'a> {
 
     /// Puts the rest of the logical line into an error node and reports it.
     fn unexpected(&mut self, what: &str, help: &str) {
-        let first = self.next();
-        self.trivia();
-        let start = self.range_of(first);
-        let mut end = start;
+        let mut range = self.range_of(self.next());
         self.start(SyntaxKind::Error);
         loop {
-            end = end.cover(self.range_of(self.next()));
+            range = range.cover(self.range_of(self.next()));
             self.take();
-            let next = self.next_here();
-            if Self::ends_body(next) {
+            if Self::ends_body(self.next_here()) {
                 break;
             }
         }
         self.finish();
-        self.problem(|place| codes::unexpected_text(place, what, help), start.cover(end));
+        self.problem(|place| codes::unexpected_text(place, what, help), range);
     }
 
     /// Puts the next token into a node of its own.
     fn wrap(&mut self, kind: SyntaxKind) {
-        self.trivia();
         self.start(kind);
         self.bump();
         self.finish();
@@ -237,7 +234,6 @@ impl<'a> Parser<'a> {
 
     /// Takes the body that begins here. With `one_line`, the body ends with the logical line.
     fn body(&mut self, one_line: bool) {
-        self.trivia();
         self.start(SyntaxKind::Body);
         loop {
             self.take();

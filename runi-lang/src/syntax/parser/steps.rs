@@ -12,7 +12,6 @@ impl Parser<'_> {
             self.missing("the step's name", "write `Step: Name(parameter: type)`");
         }
         if self.next_here().is_some_and(|token| token.kind == SyntaxKind::Punct && self.token_text(token) == "@") {
-            self.trivia();
             self.start(SyntaxKind::VersionSuffix);
             self.bump();
             if self.here(SyntaxKind::Number) {
@@ -41,7 +40,6 @@ impl Parser<'_> {
     }
 
     fn parameters(&mut self) {
-        self.trivia();
         self.start(SyntaxKind::ParamList);
         self.take();
         loop {
@@ -64,7 +62,6 @@ impl Parser<'_> {
     }
 
     fn parameter(&mut self) {
-        self.trivia();
         self.start(SyntaxKind::ParamDecl);
         self.wrap(SyntaxKind::Name);
         if self.at(SyntaxKind::Colon) {
@@ -77,7 +74,6 @@ impl Parser<'_> {
         }
         if self.at(SyntaxKind::Eq) {
             self.take();
-            self.trivia();
             self.start(SyntaxKind::Default);
             self.skip_tokens();
             self.finish();
@@ -92,7 +88,6 @@ impl Parser<'_> {
 
     /// Puts the tokens up to the next separator into an error node.
     fn skip_to_separator(&mut self) {
-        self.trivia();
         self.start(SyntaxKind::Error);
         self.skip_tokens();
         self.finish();
@@ -114,7 +109,6 @@ impl Parser<'_> {
 
     /// `needs a t, b t`.
     fn columns(&mut self, node: SyntaxKind) {
-        self.trivia();
         self.start(node);
         self.bump();
         loop {
@@ -122,7 +116,6 @@ impl Parser<'_> {
                 self.missing("a column", "list the columns: `needs price float64, quantity int64`");
                 break;
             }
-            self.trivia();
             self.start(SyntaxKind::ColumnDecl);
             self.wrap(SyntaxKind::Name);
             if self.here(SyntaxKind::Colon) {

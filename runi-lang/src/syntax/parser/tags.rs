@@ -90,7 +90,6 @@ impl Parser<'_> {
             return false;
         }
         let tag = self.previous().map_or("", |token| self.token_text(token));
-        self.trivia();
         self.start(SyntaxKind::ArgList);
         self.argument_items(true);
         self.finish();
@@ -140,7 +139,6 @@ impl Parser<'_> {
         while let Some(token) = self.next().filter(|token| token.kind == SyntaxKind::Ident) {
             match self.token_text(token) {
                 "as" => {
-                    self.trivia();
                     self.start(SyntaxKind::Alias);
                     self.take();
                     if self.here(SyntaxKind::Ident) {
@@ -155,14 +153,12 @@ impl Parser<'_> {
                         let range = self.range_of(Some(token));
                         self.problem(|place| codes::unexpected_text(place, "unexpected text after the tag", "did you mean `when`?"), range);
                     }
-                    self.trivia();
                     self.start(SyntaxKind::Route);
                     self.take();
                     self.required_body(false);
                     self.finish();
                 }
                 "otherwise" => {
-                    self.trivia();
                     self.start(SyntaxKind::Route);
                     self.take();
                     self.finish();
@@ -174,7 +170,6 @@ impl Parser<'_> {
 
     /// `(value, name=value, …)` of a tag, or of a type such as `decimal(18, 6)`.
     pub(super) fn arguments(&mut self) {
-        self.trivia();
         self.start(SyntaxKind::ArgList);
         self.take();
         self.argument_items(false);
@@ -192,10 +187,7 @@ impl Parser<'_> {
                 Some(SyntaxKind::RParen) | None => return,
                 Some(SyntaxKind::Comma) => self.take(),
                 Some(_) if self.ends_list(next) => return,
-                Some(_) => {
-                    self.trivia();
-                    self.argument(one_line);
-                }
+                Some(_) => self.argument(one_line),
             }
         }
     }

@@ -7,7 +7,6 @@ use runi_model::diagnostics::syntax as codes;
 impl Parser<'_> {
     /// Parses a type; the next token is its name.
     pub(super) fn data_type(&mut self) {
-        self.trivia();
         self.start(SyntaxKind::Type);
         self.bump();
         if self.here(SyntaxKind::LParen) {
@@ -35,7 +34,6 @@ impl Parser<'_> {
             if matches!(token.kind, SyntaxKind::Comma | SyntaxKind::RBracket) {
                 self.take();
             } else {
-                self.trivia();
                 self.start(SyntaxKind::Arg);
                 self.wrap(SyntaxKind::Value);
                 self.finish();
@@ -85,7 +83,6 @@ impl Parser<'_> {
     /// Puts a type that nests too deeply into one error node.
     fn too_deep(&mut self) {
         self.problem(codes::nested_too_deeply, self.range_of(self.next()));
-        self.trivia();
         self.start(SyntaxKind::Error);
         let mut open = 0_usize;
         while let Some(token) = self.next().filter(|token| !Self::ends_body(Some(*token)) && !token.line_start) {

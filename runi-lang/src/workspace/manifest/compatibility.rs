@@ -8,27 +8,16 @@ use toml::de::{DeTable, DeValue};
 
 pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> CompatibilitySettings {
     let mut settings = CompatibilitySettings::default();
-    let Some(table) = reader.table(root, "compatibility") else { return settings };
-    reader.only(table, "`[compatibility]`", &["default", "history", "rules", "accept"]);
-    if let Some(mode) = reader.string(table, "default") {
-        settings.mode = CompatibilityMode::ALL.into_iter().find(|known| known.as_str() == mode.get_ref());
-        if settings.mode.is_none() {
-            reader.wrong(&mode, "default", "`\"consumer\"`, `\"producer\"`, `\"full\"` or `\"none\"`");
-        }
-    }
-    if let Some(history) = reader.string(table, "history") {
-        settings.history = history.get_ref().parse().ok();
-        if settings.history.is_none() {
-            reader.wrong(&history, "history", "`\"last\"`, `\"transitive\"` or `\"since:TAG\"`");
-        }
-    }
+    let Some(table) = reader.section(root, "compatibility", &["default", "history", "rules", "accept"]) else { return settings };
+    let mode = |text: &str| CompatibilityMode::ALL.into_iter().find(|known| known.as_str() == text);
+    settings.mode = reader.parsed(table, "default", "`\"consumer\"`, `\"producer\"`, `\"full\"` or `\"none\"`", mode);
+    settings.history = reader.parsed(table, "history", "`\"last\"`, `\"transitive\"` or `\"since:TAG\"`", |text| text.parse().ok());
     if let Some(levels) = reader.table(table, "rules") {
         for (key, value) in levels.iter() {
             let name = key.get_ref().as_ref();
             let Some(rule) = rules::find(name) else {
                 let known: Vec<&str> = rules::all().flat_map(|rule| [rule.id, rule.name]).collect();
-                let place = reader.place(key);
-                reader.problems.push(problems::unknown_key(place, name, "`[compatibility.rules]`", &known));
+                reader.problems.push(problems::unknown_key(reader.place(key), name, "`[compatibility.rules]`", &known));
                 continue;
             };
             let level = match value.get_ref().as_str() {

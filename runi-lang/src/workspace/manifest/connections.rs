@@ -47,15 +47,13 @@ pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTr
         let password = read_reference(reader, settings, "password");
         let Some(url) = reader.string(settings, "url") else {
             if !settings.contains_key("url") {
-                let place = reader.place(value);
-                reader.problems.push(problems::missing_key(place, "url", "a connection"));
+                reader.problems.push(problems::missing_key(reader.place(value), "url", "a connection"));
             }
             continue;
         };
         let connection = Connection { url: url.get_ref().clone(), password, registry: None, registry_password: None };
         if has_password(&connection.url) {
-            let place = reader.place(&url);
-            reader.problems.push(problems::password_in_url(place));
+            reader.problems.push(problems::password_in_url(reader.place(&url)));
         }
         if database(&connection.url).is_none() {
             let is_snowflake = scheme(&connection.url) == Some(System::Snowflake.name());

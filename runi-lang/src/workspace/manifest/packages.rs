@@ -122,8 +122,7 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<Stri
             (None, Some(artifact)) if !has_reference && directory.is_none() => PackageSource::Artifact(artifact),
             (None, None) => {
                 if !package.contains_key("git") && !package.contains_key("artifact") {
-                    let place = reader.place(value);
-                    reader.problems.push(problems::missing_key(place, "git", "a package"));
+                    reader.problems.push(problems::missing_key(reader.place(value), "git", "a package"));
                 }
                 continue;
             }

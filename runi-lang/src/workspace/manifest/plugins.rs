@@ -8,7 +8,7 @@ use runi_model::ir::PluginLimits;
 use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
 /// The default directory of the directories of plugins.
 pub const PLUGINS: &str = "plugins";
@@ -56,21 +56,12 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<Stri
 
 fn limits(reader: &mut Reader<'_>, table: &DeTable<'_>) -> PluginLimits {
     let mut limits = PluginLimits::default();
-    if let Some(memory) = reader.string(table, "memory") {
-        match parse_bytes(memory.get_ref()).filter(|bytes| *bytes >= 1 << 20) {
-            Some(bytes) => limits.memory = bytes,
-            None => reader.wrong(&memory, "memory", "a size of at least 1 MiB, such as `\"1GiB\"`"),
-        }
-    }
-    if let Some(timeout) = reader.string(table, "timeout") {
-        match timeout.get_ref().parse::<Duration>().ok().filter(|time| (1..=86_400_000).contains(&time.ms)) {
-            Some(time) => limits.timeout = time,
-            None => reader.wrong(&timeout, "timeout", "a duration of at most a day, such as `\"90s\"`"),
-        }
-    }
+    let size = |text: &str| parse_bytes(text).filter(|bytes| *bytes >= 1 << 20);
+    limits.memory = reader.parsed(table, "memory", "a size of at least 1 MiB, such as `\"1GiB\"`", size).unwrap_or(limits.memory);
+    let time = |text: &str| text.parse::<Duration>().ok().filter(|time| (1..=86_400_000).contains(&time.ms));
+    limits.timeout = reader.parsed(table, "timeout", "a duration of at most a day, such as `\"90s\"`", time).unwrap_or(limits.timeout);
     if let Some(fuel) = table.get("fuel") {
-        let number =
-            if let DeValue::Integer(number) = fuel.get_ref() { u64::from_str_radix(number.as_str(), number.radix()).ok() } else { None };
+        let number = fuel.get_ref().as_integer().and_then(|number| u64::from_str_radix(number.as_str(), number.radix()).ok());
         match number.filter(|number| *number > 0) {
             Some(number) => limits.fuel = number,
             None => reader.wrong(fuel, "fuel", "a positive number, such as `5_000_000_000`"),

@@ -63,8 +63,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     manifest.keys = trust::read_keys(&mut reader, &root);
     manifest.policy = trust::read_policy(&mut reader, &root);
     manifest.sigstore = trust::read_sigstore(&mut reader, &root);
-    if let Some(publish) = reader.table(&root, "publish") {
-        reader.only(publish, "`[publish]`", &["registry"]);
+    if let Some(publish) = reader.section(&root, "publish", &["registry"]) {
         manifest.registry = reader.string(publish, "registry").map(toml::Spanned::into_inner);
     }
     let has_name = root.get("workspace").and_then(|table| table.get_ref().as_table()).is_some_and(|table| table.contains_key("name"));
@@ -72,8 +71,7 @@ pub fn read(path: &str, text: &str) -> Reading {
 }
 
 fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
-    let Some(table) = reader.table(root, "workspace") else { return };
-    reader.only(table, "`[workspace]`", &["name", "edition", "version", "license"]);
+    let Some(table) = reader.section(root, "workspace", &["name", "edition", "version", "license"]) else { return };
     if let Some(name) = reader.string(table, "name") {
         if name.get_ref().contains(char::is_control) || slug(name.get_ref()).is_empty() {
             reader.wrong(&name, "name", "a text on one line, with a letter or a digit");
@@ -89,17 +87,11 @@ fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Ma
             reader.wrong(&edition, "edition", &format!("one of {}", quoted(EDITIONS)));
         }
     }
-    if let Some(version) = reader.string(table, "version") {
-        match version.get_ref().parse() {
-            Ok(version) => manifest.version = Some(version),
-            Err(_) => reader.wrong(&version, "version", "three numbers, such as `\"1.2.0\"`"),
-        }
-    }
+    manifest.version = reader.parsed(table, "version", "three numbers, such as `\"1.2.0\"`", |text| text.parse().ok());
 }
 
 fn read_paths(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
-    let Some(table) = reader.table(root, "paths") else { return };
-    reader.only(table, "`[paths]`", &["contracts", "features", "herds", "exclude"]);
+    let Some(table) = reader.section(root, "paths", &["contracts", "features", "herds", "exclude"]) else { return };
     for (key, target) in [
         ("contracts", &mut manifest.contracts),
         ("features", &mut manifest.features),
@@ -245,8 +237,7 @@ pub(super) fn read_reference(reader: &mut Reader<'_>, table: &DeTable<'_>, key: 
     if is_secret_reference(value.get_ref()) {
         return Some(value.into_inner());
     }
-    let place = reader.place(&value);
-    reader.problems.push(problems::literal_secret(place, key));
+    reader.problems.push(problems::literal_secret(reader.place(&value), key));
     None
 }
 
@@ -264,8 +255,7 @@ fn read_secret(reader: &mut Reader<'_>, reference: &str, value: &Value<'_>) -> O
     const WANTED: &str = "`{ env = \"VARIABLE\" }`, `{ file = \"path\" }` or `{ generate = true }`";
     let DeValue::Table(table) = value.get_ref() else {
         // A plain string is probably the secret itself, and the file is in git.
-        let place = reader.place(value);
-        reader.problems.push(problems::literal_secret(place, reference));
+        reader.problems.push(problems::literal_secret(reader.place(value), reference));
         return None;
     };
     reader.only(table, "a secret", &["env", "file", "generate"]);
@@ -288,8 +278,7 @@ fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
         let name = key.get_ref().as_ref();
         let Some(code) = find(name).or_else(|| all().find(|code| code.name == name)) else {
             let known: Vec<&str> = all().filter(|code| code.severity != Severity::Error).flat_map(|code| [code.id, code.name]).collect();
-            let place = reader.place(key);
-            reader.problems.push(problems::unknown_key(place, name, "`[lints]`", &known));
+            reader.problems.push(problems::unknown_key(reader.place(key), name, "`[lints]`", &known));
             continue;
         };
         let level = match value.get_ref().as_str() {
@@ -311,8 +300,7 @@ fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
 
 /// Reads the table `[privacy]` of the manifest or of a herd. Returns whether it denies inference.
 pub(crate) fn read_inference(reader: &mut Reader<'_>, root: &DeTable<'_>) -> bool {
-    let Some(table) = reader.table(root, "privacy") else { return false };
-    reader.only(table, "`[privacy]`", processing::KEYS);
+    let Some(table) = reader.section(root, "privacy", processing::KEYS) else { return false };
     let Some(inference) = reader.string(table, "inference") else { return false };
     if !["warn", "deny"].contains(&inference.get_ref().as_str()) {
         reader.wrong(&inference, "inference", "`\"warn\"` or `\"deny\"`");

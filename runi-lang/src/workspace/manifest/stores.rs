@@ -23,8 +23,7 @@ pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut BTr
         if !STARTS.iter().any(|start| name.starts_with(start)) {
             reader.wrong(value, name, "a variable that starts with `AWS_`, `GOOGLE_` or `AZURE_`, such as `AWS_REGION`");
         } else if is_secret && !is_secret_reference(text) {
-            let place = reader.place(value);
-            reader.problems.push(problems::literal_secret(place, name));
+            reader.problems.push(problems::literal_secret(reader.place(value), name));
         } else {
             known.insert(name.to_string(), text.clone());
         }

@@ -242,8 +242,7 @@ fn read_signs(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpo
 fn read_public(reader: &mut Reader<'_>, settings: &DeTable<'_>, key: &Value<'_>) -> Option<KeyOwner> {
     let Some(public) = reader.string(settings, "public") else {
         if !settings.contains_key("public") {
-            let place = reader.place(key);
-            reader.problems.push(problems::missing_key(place, "public", "a key"));
+            reader.problems.push(problems::missing_key(reader.place(key), "public", "a key"));
         }
         return None;
     };
@@ -267,8 +266,7 @@ fn read_identity(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> Option<KeyO
 }
 
 pub(super) fn read_sigstore(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Sigstore {
-    let Some(table) = reader.table(root, "sigstore") else { return Sigstore::default() };
-    reader.only(table, "`[sigstore]`", &["trusted_root", "signing_config"]);
+    let Some(table) = reader.section(root, "sigstore", &["trusted_root", "signing_config"]) else { return Sigstore::default() };
     let [trusted_root, signing_config] =
         ["trusted_root", "signing_config"].map(|key| reader.string(table, key).map(toml::Spanned::into_inner));
     Sigstore { trusted_root, signing_config }
@@ -290,20 +288,16 @@ fn read_date(reader: &mut Reader<'_>, key: &str, value: &Value<'_>) -> Option<Da
 
 pub(super) fn read_policy(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Policy {
     let mut policy = Policy::default();
-    let Some(table) = reader.table(root, "policy") else { return policy };
-    reader.only(table, "`[policy]`", &["require", "allow_uncommitted", "licenses"]);
+    let Some(table) = reader.section(root, "policy", &["require", "allow_uncommitted", "licenses"]) else { return policy };
     if let Some(required) = reader.strings(table, "require") {
         policy.require.clear();
         for value in required {
             match value.get_ref().as_str() {
-                "provenance" => policy.require.insert(Requirement::Provenance),
-                "tests" => policy.require.insert(Requirement::Tests),
-                "changes" => policy.require.insert(Requirement::Changes),
-                _ => {
-                    reader.wrong(&value, "require", "`provenance`, `tests` or `changes`");
-                    continue;
-                }
-            };
+                "provenance" => policy.require.extend([Requirement::Provenance]),
+                "tests" => policy.require.extend([Requirement::Tests]),
+                "changes" => policy.require.extend([Requirement::Changes]),
+                _ => reader.wrong(&value, "require", "`provenance`, `tests` or `changes`"),
+            }
         }
     }
     policy.licenses = reader.strings(table, "licenses").into_iter().flatten().map(toml::Spanned::into_inner).collect();
