@@ -3,15 +3,21 @@
 //! A batch has a limited number of rows. But a single text can have megabytes, and many rows can share one copy of it. A function, the
 //! quarantine or an output would then write a copy for each row. So the size of the values of a batch is limited, too.
 
-use arrow::array::{Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait, RecordBatch};
+use arrow::array::{Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait, RecordBatch, RecordBatchOptions};
 use arrow::buffer::Buffer;
-use arrow::datatypes::{DataType, Int16Type, Int32Type, Int64Type, RunEndIndexType};
+use arrow::datatypes::{DataType, Int16Type, Int32Type, Int64Type, RunEndIndexType, SchemaRef};
+use arrow::error::ArrowError;
 use rustc_hash::FxHashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The maximum size of all values of a batch together, in bytes. A batch with a single row can be larger.
 const MAX_BYTES: usize = 16 << 20;
+
+/// A batch with this number of rows, even if it has no columns.
+pub(crate) fn batch_of(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))
+}
 
 /// Divides a batch, without copying, so that no part has more than `max_rows` rows or very long values.
 pub(crate) fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {

@@ -1,5 +1,18 @@
 //! The Gregorian calendar, several times faster than general libraries for dates. The algorithms are those of Howard Hinnant.
 
+use arrow::datatypes::TimeUnit;
+
+/// How many of these units a second has.
+#[inline]
+pub(crate) fn per_second(unit: TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::Second => 1,
+        TimeUnit::Millisecond => 1_000,
+        TimeUnit::Microsecond => 1_000_000,
+        TimeUnit::Nanosecond => 1_000_000_000,
+    }
+}
+
 /// The days since 1970-01-01. `None` if there is no such date.
 #[inline]
 pub(crate) fn days(year: i32, month: u32, day: u32) -> Option<i32> {

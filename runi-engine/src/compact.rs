@@ -4,7 +4,8 @@
 //! these buffers, even if they need only one narrow column. Without the copy, they would spill to disk or fail although most of their
 //! memory is free.
 
-use arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, RecordBatch, RecordBatchOptions, make_array};
+use crate::batches::batch_of;
+use arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, RecordBatch, make_array};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::utils::memory::get_record_batch_memory_size;
@@ -19,8 +20,7 @@ pub(crate) fn compact(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
         return Ok(batch);
     }
     let columns = batch.columns().iter().map(copy).collect::<Result<_, _>>()?;
-    let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-    RecordBatch::try_new_with_options(batch.schema(), columns, &options)
+    batch_of(batch.schema(), columns, batch.num_rows())
 }
 
 /// The bytes that a copy of the column needs.

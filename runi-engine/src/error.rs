@@ -201,6 +201,14 @@ pub enum EngineError {
     },
 }
 
+/// `None` instead of the error for a file or an object that does not exist.
+pub(crate) fn if_found<T>(result: std::io::Result<T>) -> std::io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 fn missing(pattern: &str) -> String {
     if scheme(pattern) == Some(runi_model::ir::KAFKA) {
         return format!("the topic `{pattern}` does not exist");

@@ -4,8 +4,9 @@
 //! `string` wherever DataFusion takes it, which loses the metadata of fields (ADR 0088). Parquet and Arrow files have the plain text, and
 //! mark it with the canonical extension `arrow.json`.
 
+use crate::batches::batch_of;
 use crate::source::JsonText;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringViewArray, StructArray, make_array};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StructArray, make_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, is_null, nullif};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
@@ -121,7 +122,7 @@ pub fn restored_rows(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let columns = batch.columns().iter().zip(&fields).map(|(column, field)| Ok(convert(column, field.data_type())?.0));
     let columns = columns.collect::<Result<_, ArrowError>>()?;
     let schema = Schema::new_with_metadata(fields, batch.schema_ref().metadata().clone());
-    RecordBatch::try_new_with_options(Arc::new(schema), columns, &RecordBatchOptions::new().with_row_count(Some(batch.num_rows())))
+    batch_of(Arc::new(schema), columns, batch.num_rows())
 }
 
 /// A cast that also converts texts to `json` and back, at any depth. Invalid texts become null, and their rows are returned too.

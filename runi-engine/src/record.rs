@@ -5,7 +5,7 @@
 //! whole chain. To detect that, keep a copy of the newest hash elsewhere.
 
 use crate::digest;
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use chrono::{DateTime, SecondsFormat, Utc};
 use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord};
 use runi_state as state;
@@ -187,10 +187,9 @@ impl RunLog {
     fn bytes(&self, start: u64) -> Result<Vec<u8>, EngineError> {
         let mut bytes = Vec::new();
         let file = File::open(state::readable_path(&self.root, LOG)?);
-        match file.and_then(|mut file| file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes))) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(EngineError::io("read", &self.path)(error)),
-            _ => Ok(bytes),
-        }
+        let read = file.and_then(|mut file| file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes)));
+        if_found(read).map_err(EngineError::io("read", &self.path))?;
+        Ok(bytes)
     }
 }
 

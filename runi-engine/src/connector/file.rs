@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 use runi_model::ir::Compression;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
@@ -51,6 +51,31 @@ pub trait ReadAt: Send + Sync {
     fn expect(&self, _range: Range<u64>, _part: u64) {}
 }
 
+impl ReadAt for Bytes {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        usize::try_from(offset).ok().and_then(|offset| self.get(offset..)).unwrap_or_default().read(buffer)
+    }
+}
+
+/// Bytes that are open already, and that nobody changes.
+struct Fixed(Arc<dyn ReadAt>);
+
+impl Debug for Fixed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fixed").finish_non_exhaustive()
+    }
+}
+
+impl Blob for Fixed {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        Ok(Arc::clone(&self.0))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
+    }
+}
+
 /// One input file.
 #[derive(Debug, Clone)]
 pub struct DataFile {
@@ -73,6 +98,11 @@ impl DataFile {
         let name = name.into();
         let compression = compression.resolve(&name);
         Self { name, bytes, compression, reading: None, blob }
+    }
+
+    /// A file without compression whose content is open already, and never changes.
+    pub(crate) fn fixed(name: &str, bytes: u64, content: impl ReadAt + 'static) -> Self {
+        Self::new(name, bytes, Compression::None, Arc::new(Fixed(Arc::new(content))))
     }
 
     /// The path or the address, for errors.

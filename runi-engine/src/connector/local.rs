@@ -130,7 +130,12 @@ impl ReadAt for File {
 }
 
 impl DataFile {
-    /// Describes the current state of the local file at `path`. Messages show `name`.
+    /// Describes the current state of a local file. Messages show its whole path.
+    pub(crate) fn at(path: &Path, compression: Compression) -> Result<Self, EngineError> {
+        Self::local(path.to_owned(), path.to_string_lossy().into_owned(), compression)
+    }
+
+    /// The same, but messages show `name`.
     pub(crate) fn local(path: PathBuf, name: String, compression: Compression) -> Result<Self, EngineError> {
         let both = path.metadata().and_then(|file| Ok((file, path.symlink_metadata()?)));
         let (file, link) = both.map_err(EngineError::io("read", &path))?;

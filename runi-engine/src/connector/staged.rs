@@ -1,36 +1,47 @@
 //! The file in the workspace in which the rows for a database, a topic or a plugin wait until they are published.
 
 use super::{Sink, display_path};
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::rows::DELETED;
 use crate::sink::{Batch, FormatWriter, Published, SinkSpec, Staged, StagedOutput, TempDirectory};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
-use std::fmt::Debug;
+use std::fmt;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Seek};
+use std::io::{self, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What a connector keeps about an output until it is published. Dropping it removes the staged rows, unless a publish journal needs them.
-pub(crate) trait Stage: Debug + Send + 'static {
-    /// As [`StagedOutput::prepare`]. `written` describes the complete file.
-    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError>;
+/// As [`StagedOutput::prepare`]. It also gets the description of the complete file.
+type Prepare = dyn FnMut(&Published, &Batch) -> Result<serde_json::Value, EngineError> + Send;
 
-    /// The directory of the file.
-    fn directory(&mut self) -> &mut TempDirectory;
+/// An output until it is published. Dropping it removes the staged rows, unless a publish journal needs them.
+struct Stage {
+    directory: TempDirectory,
+    prepare: Box<Prepare>,
 }
 
-/// A sink that writes its rows to a staged file. The run log shows `address` instead of this file.
-pub(crate) fn sink(writer: FormatWriter, address: String, stage: impl Stage) -> Box<dyn Sink> {
-    Box::new(OpenRows { writer, address, stage: Box::new(stage) })
+impl fmt::Debug for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stage").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}
+
+/// A sink that writes its rows to a staged file in `directory`. The run log shows `address` instead of this file.
+pub(crate) fn sink(
+    writer: FormatWriter,
+    directory: TempDirectory,
+    address: String,
+    prepare: impl FnMut(&Published, &Batch) -> Result<serde_json::Value, EngineError> + Send + 'static,
+) -> Box<dyn Sink> {
+    Box::new(OpenRows { writer, address, stage: Stage { directory, prepare: Box::new(prepare) } })
 }
 
 #[derive(Debug)]
 struct OpenRows {
     writer: FormatWriter,
     address: String,
-    stage: Box<dyn Stage>,
+    stage: Stage,
 }
 
 impl Sink for OpenRows {
@@ -47,7 +58,7 @@ impl Sink for OpenRows {
 #[derive(Debug)]
 struct FinishedRows {
     published: Published,
-    stage: Box<dyn Stage>,
+    stage: Stage,
 }
 
 impl StagedOutput for FinishedRows {
@@ -56,11 +67,11 @@ impl StagedOutput for FinishedRows {
     }
 
     fn prepare(&mut self, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        self.stage.prepare(&self.published, batch)
+        (self.stage.prepare)(&self.published, batch)
     }
 
     fn keep(&mut self, is_needed: bool) {
-        self.stage.directory().keep(is_needed);
+        self.stage.directory.keep(is_needed);
     }
 }
 
@@ -95,10 +106,7 @@ fn create_private(path: &Path) -> io::Result<File> {
 
 /// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed, but the file is not.
 pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
-    let mut file = match runi_state::path_without_links(root, path).and_then(File::open) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
+    let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))? else { return Ok(None) };
     let found = crate::digest(blake3::Hasher::new().update_reader(&file)?.finalize());
     file.rewind()?;
     Ok((found == digest).then_some(file))

@@ -8,7 +8,7 @@ use crate::error::EngineError;
 use crate::quarantine;
 use crate::run::{RunOptions, written_schema};
 use crate::sink::{Batch, ExistingTable, SinkSpec, publish};
-use crate::source::{Decoded, SourceSpec, contract_of, read_all};
+use crate::source::{Decoded, SourceSpec, WARN_ABOUT_DRIFT, contract_of, read_all};
 use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
@@ -18,9 +18,6 @@ use runi_model::ir::{Format, Location, SinkNode, WriteMode, scheme};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The differences that do not prevent a search.
-const ANY_DRIFT: DriftPolicy = DriftPolicy { missing: OnFail::Warn, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
 
 /// One file, directory of partitions, or table of a place.
 pub(super) struct Store<'a> {
@@ -72,7 +69,7 @@ impl<'a> Store<'a> {
             None => contract_of("erase", &*self.schema()?),
         };
         let mut found = Found::default();
-        self.read(&Contract { drift: ANY_DRIFT, ..contract }, &mut |decoded| {
+        self.read(&Contract { drift: WARN_ABOUT_DRIFT, ..contract }, &mut |decoded| {
             found.count(sieve.sift(&decoded.rows.batch)?);
             found.rows += decoded.malformed.iter().filter(|record| sieve.has_address(&record.raw)).count() as u64;
             Ok(())
@@ -134,7 +131,7 @@ impl<'a> Store<'a> {
         let RunOptions { root, connectors, interrupt, .. } = self.options;
         let (schema, id, mode) = (self.schema()?, uuid::Uuid::now_v7().to_string(), WriteMode::OVERWRITE);
         // Other columns, or other types, would be lost.
-        let drift = DriftPolicy { extra: OnFail::Fail, retyped: OnFail::Fail, ..ANY_DRIFT };
+        let drift = DriftPolicy { extra: OnFail::Fail, retyped: OnFail::Fail, ..WARN_ABOUT_DRIFT };
         let contract = Contract { drift, ..contract_of("erase", &schema) };
         let default = quarantine::default_sink(self.location.clone());
         let sink: &SinkNode = self.place.sink.unwrap_or(&default);

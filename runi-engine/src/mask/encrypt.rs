@@ -9,7 +9,6 @@ use arrow::array::{Array, ArrayRef, StringViewBuilder};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
-use std::fmt;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -115,26 +114,18 @@ fn associated_data(contract: &str, field: &str) -> Vec<u8> {
     [KEY_DOMAIN, contract.as_bytes(), b"\0", field.as_bytes()].concat()
 }
 
-/// Why a value cannot be decrypted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why a value cannot be decrypted. The message continues the sentence after the place of the value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// It does not have the form of an encrypted value.
+    #[error("is not an encrypted value")]
     NotEncrypted,
     /// None of the keys has this id.
+    #[error("needs the key `{0}`; name its secret with `--key secret://…`")]
     UnknownKey(String),
     /// It was changed, or it belongs to another field or contract.
+    #[error("was changed after it was encrypted, or was moved here from another field or contract")]
     Changed,
-}
-
-impl fmt::Display for Unreadable {
-    /// Continues the sentence after the place of the value.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotEncrypted => f.write_str("is not an encrypted value"),
-            Self::UnknownKey(id) => write!(f, "needs the key `{id}`; name its secret with `--key secret://…`"),
-            Self::Changed => f.write_str("was changed after it was encrypted, or was moved here from another field or contract"),
-        }
-    }
 }
 
 /// Decrypts a value of a field to its canonical text.

@@ -5,11 +5,12 @@ use super::apply::{hash, hide_start, redact};
 use super::encrypt::{EncryptionKey, FieldCipher};
 use super::generalise::Generalisation;
 use super::keyed::{KeyedHash, MIN_KEY_LENGTH};
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::json::is_json;
 use crate::rules::column_at;
 use crate::sql::types::to_arrow;
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_model::contract::Mask;
@@ -89,8 +90,7 @@ impl MaskPlan {
     /// When a value does not fit the type of its column, or is null although the column is not nullable.
     pub fn apply(&self, batch: &RecordBatch) -> Result<RecordBatch, EngineError> {
         let columns = self.columns.iter().map(|column| column.apply(batch)).collect::<Result<Vec<_>, _>>()?;
-        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-        RecordBatch::try_new_with_options(self.schema(), columns, &options).map_err(EngineError::engine("cannot mask rows"))
+        batch_of(self.schema(), columns, batch.num_rows()).map_err(EngineError::engine("cannot mask rows"))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::connector::{Connector, Sink, staged};
 use crate::error::EngineError;
 use crate::lock;
 use crate::run::{SecretOrigin, SecretOrigins, password};
-use crate::sink::{Batch, Ending, Published, SinkSpec, TempDirectory};
+use crate::sink::{Ending, SinkSpec};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use arrow::ipc::reader::FileReader;
 use runi_model::ir::{Format, Location, Plugin, PluginType};
@@ -172,8 +172,13 @@ impl Connector for Plugins {
         connection.host.prepare()?;
         let file = Location::new("", Format::Arrow);
         let (writer, directory, file) = staged::create(&SinkSpec { location: &file, ..spec.clone() }, &self.root)?;
-        let plan = Plan { location: spec.location.clone(), file, digest: String::new(), batch: spec.run_id.to_owned() };
-        Ok(staged::sink(writer, spec.location.path.clone(), Stage { sink: spec.name.to_owned(), again: spec.again, plan, directory }))
+        let mut plan = Plan { location: spec.location.clone(), file, digest: String::new(), batch: spec.run_id.to_owned() };
+        let (sink, again) = (spec.name.to_owned(), spec.again);
+        Ok(staged::sink(writer, directory, spec.location.path.clone(), move |written, batch| {
+            plan.digest.clone_from(&written.digest);
+            plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+            serde_json::to_value(&plan).map_err(EngineError::engine("cannot plan a publish"))
+        }))
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
@@ -190,26 +195,4 @@ struct Plan {
     digest: String,
     /// What the names of the batches begin with.
     batch: String,
-}
-
-#[derive(Debug)]
-struct Stage {
-    sink: String,
-    /// Whether the rows are meant to be new ones, even if an earlier run has delivered the same.
-    again: bool,
-    plan: Plan,
-    directory: TempDirectory,
-}
-
-impl staged::Stage for Stage {
-    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Self { sink, again, plan, .. } = self;
-        plan.digest.clone_from(&written.digest);
-        plan.batch = batch.delivery(sink, *again, &plan.batch, &plan.digest);
-        serde_json::to_value(&*plan).map_err(EngineError::engine("cannot plan a publish"))
-    }
-
-    fn directory(&mut self) -> &mut TempDirectory {
-        &mut self.directory
-    }
 }

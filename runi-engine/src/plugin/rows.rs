@@ -1,10 +1,11 @@
 //! Rows as Arrow IPC. What a plugin returns is checked like a file from a stranger.
 
+use crate::batches::batch_of;
 use crate::sink::columns::arrow_fields;
 use crate::source::{read_stream, stream_schema};
 use crate::sql::total_size;
 use crate::sql::types::{from_arrow, to_arrow, widens};
-use arrow::array::{Array, ArrayData, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayData, ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options, concat_batches};
 use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Schema};
 use arrow::error::ArrowError;
@@ -25,8 +26,7 @@ pub(super) fn cast(values: &dyn Array, to: &ArrowType) -> Result<ArrayRef, Arrow
 pub(crate) fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     let schema = Arc::new(Schema::new(arrow_fields(batch.schema_ref())));
     let columns = batch.columns().iter().zip(schema.fields()).map(|(column, field)| cast(column, field.data_type()));
-    let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), columns.collect::<Result<_, _>>()?, &rows)?;
+    let batch = batch_of(Arc::clone(&schema), columns.collect::<Result<_, _>>()?, batch.num_rows())?;
     let size = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum::<usize>();
     let mut writer = StreamWriter::try_new(Vec::with_capacity(size + size / 16 + 4096), &schema)?;
     writer.write(&batch)?;

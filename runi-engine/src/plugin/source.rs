@@ -7,6 +7,7 @@ use crate::error::EngineError;
 use crate::sealed::SealedFile;
 use crate::source::{InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, content, open_arrow};
 use arrow::array::RecordBatch;
+use bytes::Bytes;
 use runi_model::ir::{Compression, PluginType};
 use runi_plugin::{Call, Host, PluginError, Problem};
 use std::io::{self, Read};
@@ -112,19 +113,11 @@ struct Page {
 
 impl Blob for Page {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(InMemory(self.file.read(self.block)?.unwrap_or_default())))
+        Ok(Arc::new(Bytes::from(self.file.read(self.block)?.unwrap_or_default())))
     }
 
     fn is_unchanged(&self) -> bool {
         true
-    }
-}
-
-struct InMemory(Vec<u8>);
-
-impl ReadAt for InMemory {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        usize::try_from(offset).ok().and_then(|offset| self.0.get(offset..)).unwrap_or_default().read(buffer)
     }
 }
 

@@ -49,16 +49,7 @@ fn open(connectors: &Connectors, probe: &Probe<'_>, contract: &Contract) -> Resu
     for field in &mut contract.fields {
         field.rules.required = None;
     }
-    let spec = SourceSpec {
-        name: probe.name,
-        location: probe.location,
-        contract: Some(&contract),
-        root: probe.root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    connectors.read(&spec, &ReadOptions::default())
+    connectors.read(&SourceSpec::of(probe.name, probe.location, Some(&contract), probe.root), &ReadOptions::default())
 }
 
 /// Compares the new contract with the actual columns of the source.

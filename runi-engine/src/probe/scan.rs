@@ -26,10 +26,7 @@ struct QuestionCount {
     before: RuleMask,
     /// The rules of the question that fail the run.
     fatal: RuleMask,
-    violating: u64,
-    already: u64,
-    stopping: u64,
-    samples: Vec<Sample>,
+    answer: Answer,
 }
 
 /// The source, checked with one of the two contracts.
@@ -67,16 +64,12 @@ pub(super) fn scan(connectors: &Connectors, probe: &Probe<'_>, wanted: &[Vec<Str
                 let rejected = before.as_ref().map(|before| rejected(before, at, batch, &count.before));
                 count.add(probe, &new.rules, batch, verdicts, rejected.as_ref());
                 // Malformed records are in no batch. They violate all rules, including those of the old contract.
-                let kind = if old.is_some() { &mut count.already } else { &mut count.violating };
+                let kind = if old.is_some() { &mut count.answer.already_invalid } else { &mut count.answer.violating };
                 *kind += malformed.len() as u64;
             }
         }
     }
-    let answer = |count: QuestionCount| {
-        let QuestionCount { mask, violating, already, stopping, samples, .. } = count;
-        (!mask.is_empty()).then_some(Answer { rows, violating, already_invalid: already, failing: stopping, method: Method::Scan, samples })
-    };
-    Ok(counts.into_iter().map(answer).collect())
+    Ok(counts.into_iter().map(|count| (!count.mask.is_empty()).then_some(Answer { rows, ..count.answer })).collect())
 }
 
 /// The rows that the old contract rejects, in the batch with the index `at` of a piece.
@@ -185,10 +178,7 @@ impl QuestionCount {
             mask: rules.select(is_asked),
             before: old.map_or_else(|| RuleMask::none(0), |old| old.select(rejects)),
             fatal: rules.select(|info| is_asked(info) && info.on_fail == OnFail::Fail),
-            violating: 0,
-            already: 0,
-            stopping: 0,
-            samples: Vec::new(),
+            answer: Answer { rows: 0, violating: 0, already_invalid: 0, failing: 0, method: Method::Scan, samples: Vec::new() },
         }
     }
 
@@ -199,13 +189,13 @@ impl QuestionCount {
             None => broken.clone(),
         };
         let found = new.count_set_bits() as u64;
-        self.violating += found;
-        self.already += broken.count_set_bits() as u64 - found;
-        self.stopping += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
-        for row in new.set_indices().take(SAMPLES.saturating_sub(self.samples.len())) {
+        self.answer.violating += found;
+        self.answer.already_invalid += broken.count_set_bits() as u64 - found;
+        self.answer.failing += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
+        for row in new.set_indices().take(SAMPLES.saturating_sub(self.answer.samples.len())) {
             let Some(rule) = verdicts.broken(row).find(|bit| self.mask.contains(*bit)) else { continue };
             let value = rules.explain(rule, &rows.batch, row, &probe.sensitive.iter().cloned().collect());
-            self.samples.push(Sample { position: position(probe, rows, row), value });
+            self.answer.samples.push(Sample { position: position(probe, rows, row), value });
         }
     }
 }

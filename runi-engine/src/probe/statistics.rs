@@ -10,8 +10,8 @@ use crate::rules::ContractRules;
 use crate::source::{SourceSpec, footers};
 use crate::sql::types::to_arrow;
 use arrow::array::{Array, RecordBatch};
-use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Field as ArrowField, Schema, SchemaRef};
+use arrow::compute::cast;
+use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
 use runi_model::ir::Format;
@@ -30,16 +30,7 @@ pub(super) struct Footers {
 impl Footers {
     /// `None` for formats without footers.
     pub(super) fn open(probe: &Probe<'_>) -> Result<Option<Self>, EngineError> {
-        let spec = SourceSpec {
-            name: probe.name,
-            location: probe.location,
-            contract: None,
-            root: probe.root,
-            read_before: None,
-            needed: &[],
-            key: None,
-        };
-        let Some(files) = footers(&spec)? else { return Ok(None) };
+        let Some(files) = footers(&SourceSpec::of(probe.name, probe.location, None, probe.root))? else { return Ok(None) };
         let rows = files.iter().flat_map(|file| file.metadata().row_groups()).map(|group| group.num_rows().max(0) as u64).sum();
         let may_be_partitioned = probe.location.format == Format::Delta;
         Ok(Some(Self { files, rows, may_be_partitioned }))
@@ -80,10 +71,9 @@ impl Footers {
 
     /// Whether all files have the column with exactly the type of the field, or do not have it. Then all values can be converted.
     fn reads_as(&self, field: &Field) -> bool {
-        let is_text = |ty: &DataType| matches!(ty, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View);
         let wanted = to_arrow(&field.ty);
         self.files.iter().all(|file| match file.schema().field_with_name(&field.name) {
-            Ok(found) => found.data_type() == &wanted || is_text(found.data_type()) && is_text(&wanted),
+            Ok(found) => found.data_type() == &wanted || found.data_type().is_string() && wanted.is_string(),
             Err(_) => !self.may_be_partitioned,
         })
     }
@@ -108,10 +98,9 @@ impl Footers {
 
     /// Whether the footers prove that all values fit an integer type.
     fn all_values_fit(&self, column: &str, ty: &LangType) -> bool {
-        let options = CastOptions { safe: true, ..CastOptions::default() };
         let fit = |file: &ArrowReaderMetadata| {
             let extremes = column_statistics(file, column)?.extremes;
-            let cast = cast_with_options(&extremes, &to_arrow(ty), &options).ok()?;
+            let cast = cast(&extremes, &to_arrow(ty)).ok()?;
             Some(extremes.data_type().is_integer() && cast.null_count() == extremes.null_count())
         };
         ty.is_integer() && self.files.iter().all(|file| fit(file) == Some(true))

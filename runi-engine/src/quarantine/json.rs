@@ -1,8 +1,9 @@
 //! Converts values to JSON.
 
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::mask::canonical;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringViewBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema};
 use serde_json::{Map, Number, Value};
@@ -84,8 +85,7 @@ pub fn flatten(batch: &RecordBatch) -> Result<RecordBatch, EngineError> {
             columns.push(Arc::clone(column));
         }
     }
-    let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-    RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options).map_err(EngineError::engine("cannot flatten rows"))
+    batch_of(Arc::new(Schema::new(fields)), columns, batch.num_rows()).map_err(EngineError::engine("cannot flatten rows"))
 }
 
 fn json_column(column: &ArrayRef) -> Result<ArrayRef, EngineError> {

@@ -1,7 +1,7 @@
 //! The records of a replay as a source. They stay in memory, because they have their sensitive cells again.
 
 use super::waiting::Waiting;
-use crate::connector::{Blob, Connector, DataFile, ReadAt, Sink};
+use crate::connector::{Connector, DataFile, Sink};
 use crate::error::EngineError;
 use crate::hive;
 use crate::rows::RawCell;
@@ -9,12 +9,11 @@ use crate::run::RunOptions;
 use crate::sink::{Ending, SinkSpec};
 use crate::source::plain::JsonRecord;
 use crate::source::{OpenSource, ReadOptions, SourceSpec, open_files, read_all};
+use bytes::Bytes;
 use runi_model::contract::Contract;
-use runi_model::ir::{Compression, Location};
+use runi_model::ir::Location;
 use runi_model::types::DataType;
 use std::collections::{BTreeSet, HashMap};
-use std::io::{self, Read};
-use std::sync::Arc;
 
 pub(super) const SCHEME: &str = "replay";
 
@@ -70,8 +69,7 @@ pub(super) fn originals(
 }
 
 /// A CSV file with a header.
-#[derive(Clone)]
-pub(super) struct Records(Arc<[u8]>);
+pub(super) struct Records(Bytes);
 
 impl Records {
     pub(super) fn new(contract: &Contract, records: &[JsonRecord]) -> Self {
@@ -84,7 +82,7 @@ impl Records {
             let cells = fields.iter().map(|field| cell(record, contract, field).and_then(Option::as_deref).map(quoted).unwrap_or_default());
             csv += &(cells.collect::<Vec<_>>().join(",") + "\n");
         }
-        Self(csv.into_bytes().into())
+        Self(csv.into())
     }
 }
 
@@ -96,7 +94,7 @@ impl std::fmt::Debug for Records {
 
 impl Connector for Records {
     fn read(&self, spec: &SourceSpec<'_>, options: &ReadOptions) -> Result<OpenSource, EngineError> {
-        open_files(spec, vec![DataFile::new(ADDRESS, self.0.len() as u64, Compression::None, Arc::new(self.clone()))], options)
+        open_files(spec, vec![DataFile::fixed(ADDRESS, self.0.len() as u64, self.0.clone())], options)
     }
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
@@ -105,22 +103,5 @@ impl Connector for Records {
 
     fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
         Vec::new()
-    }
-}
-
-impl Blob for Records {
-    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(self.clone()))
-    }
-
-    fn is_unchanged(&self) -> bool {
-        true
-    }
-}
-
-impl ReadAt for Records {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut rest = usize::try_from(offset).ok().and_then(|offset| self.0.get(offset..)).unwrap_or_default();
-        rest.read(buffer)
     }
 }

@@ -4,6 +4,7 @@
 //! have floats as limits, and NaN is outside of every range.
 
 use super::text::without_nulls;
+use crate::calendar;
 use crate::error::EngineError;
 use arrow::array::timezone::Tz;
 use arrow::array::types::ArrowPrimitiveType;
@@ -35,10 +36,7 @@ impl Bounds {
     /// # Errors
     /// When a limit is not a valid value of this type.
     pub fn parse(range: &ValueRange, ty: &DataType) -> Result<Self, EngineError> {
-        let wrong = |text: &str| EngineError::Engine {
-            context: "invalid range".to_owned(),
-            message: format!("`{text}` is not a value of type {ty}"),
-        };
+        let wrong = |text: &str| EngineError::engine("invalid range")(format!("`{text}` is not a value of type {ty}"));
         if matches!(ty, DataType::Float32 | DataType::Float64) {
             let parse = |text: &Option<String>, default: f64| match text {
                 Some(text) => unquoted(text).parse::<f64>().ok().filter(|limit| !limit.is_nan()).ok_or_else(|| wrong(text)),
@@ -172,12 +170,7 @@ fn parse_integer(text: &str, ty: &DataType) -> Option<(i128, bool)> {
 }
 
 fn nanos(unit: TimeUnit) -> i128 {
-    match unit {
-        TimeUnit::Second => 1_000_000_000,
-        TimeUnit::Millisecond => 1_000_000,
-        TimeUnit::Microsecond => 1_000,
-        TimeUnit::Nanosecond => 1,
-    }
+    i128::from(1_000_000_000 / calendar::per_second(unit))
 }
 
 /// The quotient, rounded down, and whether it is exact.

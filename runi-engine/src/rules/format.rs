@@ -37,10 +37,6 @@ fn country(text: &str) -> bool {
     COUNTRIES.binary_search(&text).is_ok()
 }
 
-fn is_upper(byte: u8) -> bool {
-    byte.is_ascii_uppercase()
-}
-
 fn is_upper_or_digit(byte: u8) -> bool {
     byte.is_ascii_uppercase() || byte.is_ascii_digit()
 }
@@ -163,7 +159,7 @@ pub fn mod97(bytes: impl Iterator<Item = u8>) -> u32 {
 fn isin(text: &str) -> bool {
     let bytes = text.as_bytes();
     let shape = bytes.len() == 12
-        && bytes.iter().take(2).copied().all(is_upper)
+        && bytes.iter().take(2).all(u8::is_ascii_uppercase)
         && bytes.iter().copied().all(is_upper_or_digit)
         && bytes.last().is_some_and(u8::is_ascii_digit);
     let digits = || bytes.iter().flat_map(|byte| [value(*byte) / 10, value(*byte) % 10].into_iter().skip(usize::from(value(*byte) < 10)));

@@ -187,10 +187,7 @@ pub(crate) fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, Engin
 }
 
 fn column<'b>(batch: &'b RecordBatch, name: &str) -> Result<&'b ArrayRef, EngineError> {
-    batch.column_by_name(name).ok_or_else(|| EngineError::Engine {
-        context: "cannot check a key".to_owned(),
-        message: format!("the batch has no column `{name}`"),
-    })
+    batch.column_by_name(name).ok_or_else(|| EngineError::engine("cannot check a key")(format!("the batch has no column `{name}`")))
 }
 
 impl Duplicates {

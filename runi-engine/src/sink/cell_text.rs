@@ -4,7 +4,7 @@ use super::encode::EncodeError;
 use crate::calendar;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, LargeStringArray, StringArray};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, FieldRef, TimeUnit};
+use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
 use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use std::io::Write as _;
@@ -86,12 +86,7 @@ impl<'a> Fast<'a> {
             }
             DataType::Date32 => Some(Self::Date(numbers()?)),
             DataType::Timestamp(unit, zone) => {
-                let per_second = match unit {
-                    TimeUnit::Second => 1,
-                    TimeUnit::Millisecond => 1_000,
-                    TimeUnit::Microsecond => 1_000_000,
-                    TimeUnit::Nanosecond => 1_000_000_000,
-                };
+                let per_second = calendar::per_second(*unit);
                 let suffix: Option<&[u8]> = match zone.as_deref() {
                     None => Some(b""),
                     Some("UTC") => Some(b"Z"),

@@ -6,7 +6,7 @@
 
 use super::journal;
 use super::temp::{DIRECTORY, TRIES, TempList, create_in, name_of, open_to_lock, remove, remove_if_empty};
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::lock;
 use runi_state as state;
 use runi_state::UserKey;
@@ -206,10 +206,7 @@ pub(super) fn is_claim(path: &Path) -> bool {
 /// Removes a claim, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
 pub(super) fn remove_dead(root: &Path, path: &Path) -> Result<(), EngineError> {
     state::check_file(path)?;
-    let mut claim = match open_to_lock(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        opened => opened.map_err(EngineError::io("read", path))?,
-    };
+    let Some(mut claim) = if_found(open_to_lock(path)).map_err(EngineError::io("read", path))? else { return Ok(()) };
     let is_dead = claim.try_lock().is_ok() && state::is_at(&claim, path);
     let is_ours = Home::read(root, path, &mut claim).is_ok_and(|home| home.is_none_or(|home| home.path == root));
     if is_dead && is_ours { remove(path).map(drop) } else { Ok(()) }

@@ -16,7 +16,7 @@ use super::temp::{self, create_locked, open_to_lock};
 use super::{local, path::sync_parent};
 use crate::alerts;
 use crate::connector::Connectors;
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::record::{RunLog, rfc3339};
 use runi_model::diagnostics::run::INCOMPLETE_PUBLISH;
 use runi_model::record::{NotWritten, RunRecord, UnwrittenRecord};
@@ -174,27 +174,18 @@ pub(crate) fn is_publishing(root: &Path, directory: &str) -> Result<bool, Engine
 
 fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, EngineError> {
     let directory = state::readable_path(root, &format!("{directory}/publish"))?;
-    match std::fs::read_dir(&directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(EngineError::io("read", directory)(error)),
-        Ok(entries) => {
-            let paths = entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>();
-            let mut paths = paths.map_err(EngineError::io("read", directory))?;
-            // The names start with the time, so this is the order of the publishes.
-            paths.sort_unstable();
-            Ok(paths)
-        }
-    }
+    let entries = if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))?;
+    let paths = entries.into_iter().flatten().map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>();
+    let mut paths = paths.map_err(EngineError::io("read", directory))?;
+    // The names start with the time, so this is the order of the publishes.
+    paths.sort_unstable();
+    Ok(paths)
 }
 
 /// `None` if another process has just removed the journal.
 fn open_journal(path: &Path) -> Result<Option<File>, EngineError> {
     state::check_file(path)?;
-    match open_to_lock(path) {
-        Ok(file) => Ok(Some(file)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(EngineError::io("read", path)(error)),
-    }
+    if_found(open_to_lock(path)).map_err(EngineError::io("read", path))
 }
 
 /// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …". `None` if the journal is incomplete. Then its

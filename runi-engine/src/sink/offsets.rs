@@ -2,9 +2,10 @@
 //!
 //! An offset in ISO 8601 has no seconds, so it is rounded. The local time must be rounded with it. Otherwise the text would mean another time.
 
+use crate::calendar;
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::compute::{cast, min};
-use arrow::datatypes::{DataType, Int64Type, TimeUnit};
+use arrow::datatypes::{DataType, Int64Type};
 use arrow::error::ArrowError;
 use chrono::{DateTime, Offset as _, TimeZone as _};
 use chrono_tz::Tz;
@@ -16,12 +17,7 @@ const WHOLE_MINUTES: i64 = 94_694_400;
 pub(super) fn for_text(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
     let DataType::Timestamp(unit, Some(zone)) = column.data_type() else { return Ok(column) };
     let Ok(zone) = zone.parse::<Tz>() else { return Ok(column) };
-    let per_second: i64 = match unit {
-        TimeUnit::Second => 1,
-        TimeUnit::Millisecond => 1_000,
-        TimeUnit::Microsecond => 1_000_000,
-        TimeUnit::Nanosecond => 1_000_000_000,
-    };
+    let per_second = calendar::per_second(*unit);
     let values = cast(&column, &DataType::Int64)?;
     let values: &Int64Array = values.as_primitive();
     if min(values).is_none_or(|first| first.div_euclid(per_second) >= WHOLE_MINUTES) {

@@ -1,7 +1,7 @@
 //! Resolves the paths of outputs: follows symbolic links, creates parent directories, and rejects relative paths that leave the workspace.
 
 use crate::connector::NOTES;
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
 use std::io;
@@ -156,11 +156,7 @@ pub(super) struct FileId {
 impl FileId {
     /// `None` if there is no file.
     pub(super) fn of(path: &Path) -> Result<Option<Self>, EngineError> {
-        let found = match std::fs::metadata(path) {
-            Ok(found) => found,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(EngineError::io("read", path)(error)),
-        };
+        let Some(found) = if_found(std::fs::metadata(path)).map_err(EngineError::io("read", path))? else { return Ok(None) };
         #[cfg(unix)]
         let inode = std::os::unix::fs::MetadataExt::ino(&found);
         #[cfg(not(unix))]

@@ -8,7 +8,7 @@
 //! search the whole workspace.
 
 use super::claim;
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use runi_state as state;
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -192,11 +192,7 @@ pub(super) fn sweep(root: &Path) -> Result<usize, EngineError> {
 /// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many lists stay.
 pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), EngineError> {
     let directory = state::readable_path(root, &format!("{below}/tmp"))?;
-    let entries = match std::fs::read_dir(&directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),
-        Err(error) => return Err(EngineError::io("read", directory)(error)),
-    };
+    let Some(entries) = if_found(std::fs::read_dir(&directory)).map_err(EngineError::io("read", &directory))? else { return Ok((0, 0)) };
     let (mut removed, mut left) = (0, 0);
     for entry in entries {
         let path = entry.map_err(EngineError::io("read", &directory))?.path();
@@ -204,12 +200,8 @@ pub(crate) fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), En
         if !std::fs::symlink_metadata(&path).is_ok_and(|found| found.is_file()) {
             continue;
         }
-        let mut list = match open_to_lock(&path) {
-            Ok(list) => list,
-            // Its process has just ended.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(EngineError::io("read", path)(error)),
-        };
+        // Its process may have just ended.
+        let Some(mut list) = if_found(open_to_lock(&path)).map_err(EngineError::io("read", &path))? else { continue };
         left += 1;
         match list.try_lock() {
             Ok(()) => {}
@@ -265,11 +257,7 @@ pub(super) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
 
 /// Removes a file. Returns whether it existed.
 pub(super) fn remove(path: &Path) -> Result<bool, EngineError> {
-    match std::fs::remove_file(path) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(EngineError::io("remove", path)(error)),
-    }
+    Ok(if_found(std::fs::remove_file(path)).map_err(EngineError::io("remove", path))?.is_some())
 }
 
 #[cfg(test)]

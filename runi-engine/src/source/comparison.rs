@@ -1,8 +1,8 @@
 //! Conditions that a source can apply before it sends rows.
 
 use arrow::array::{Array, ArrayRef, BooleanArray, Scalar, StringArray};
+use arrow::compute::cast;
 use arrow::compute::kernels::cmp;
-use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 
@@ -63,8 +63,7 @@ impl Comparison {
 
     fn compare(&self, text: &str) -> Result<BooleanArray, ArrowError> {
         let text = StringArray::from(vec![text]);
-        let options = CastOptions { safe: true, ..CastOptions::default() };
-        let value = Scalar::new(cast_with_options(&text, self.value.data_type(), &options)?);
+        let value = Scalar::new(cast(&text, self.value.data_type())?);
         let constant = Scalar::new(&self.value);
         match self.operator {
             Comparator::Equal => cmp::eq(&value, &constant),

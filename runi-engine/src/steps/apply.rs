@@ -2,12 +2,13 @@
 
 use super::isolate::{Evaluated, evaluate};
 use super::{Action, EVAL, FailedRows, RowStep, StepOutput, Target};
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::quarantine::Reason;
 use crate::rows::Rows;
 use crate::rules::without_nulls;
 use crate::sql::CompiledExpr;
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, Scalar, UInt32Array, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Scalar, UInt32Array, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter;
 use arrow::compute::kernels::zip::zip;
@@ -228,8 +229,7 @@ impl BatchState {
     }
 
     fn replace(&mut self, columns: Vec<ArrayRef>, schema: &SchemaRef) -> Result<(), EngineError> {
-        let options = RecordBatchOptions::new().with_row_count(Some(self.rows.len()));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(invalid_batch)?;
+        let batch = batch_of(Arc::clone(schema), columns, self.rows.len()).map_err(invalid_batch)?;
         self.rows = self.rows.with_batch(batch);
         Ok(())
     }

@@ -273,8 +273,4 @@ impl Session for DuckDb {
             columns.iter().map(|column| format!("coalesce(sha256({}::varchar), '')", quote_name(&column.name))).collect();
         format!("sha256({})", parts.join(" || ',' || "))
     }
-
-    fn delete_matching(&self, table: &str, _: &[String], rows: &str, condition: &str) -> String {
-        format!("delete from {table} t using {rows} s where {condition}")
-    }
 }

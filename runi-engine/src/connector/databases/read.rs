@@ -4,7 +4,7 @@
 use super::session::{Access, Column, LOAD, Relation, Session, Values};
 use super::site::{Address, Site};
 use super::{Shared, in_use, spelling, values};
-use crate::connector::{Blob, DataFile, ReadAt};
+use crate::connector::{DataFile, ReadAt, hex};
 use crate::error::EngineError;
 use crate::sink::TempDirectory;
 use crate::source::postgres::{Columns, Encoding};
@@ -12,7 +12,6 @@ use crate::source::{Comparator, Comparison, OpenSource, ReadOptions, SourceSpec}
 use arrow::array::{AsArray, Date32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, TimeUnit};
-use runi_model::ir::Compression;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use std::fs::File;
@@ -80,8 +79,8 @@ pub(super) fn open(
     *kept = Some(session);
     drop(kept);
     let (bytes, encodings) = (copied.bytes, vec![Encoding::Text; copied.columns.len()]);
-    let rows = Rows { copied, snapshot: Arc::new(Mutex::new(Some(snapshot))) };
-    Ok(matched.open(spec, encodings, DataFile::new(spec.location.path.as_str(), bytes, Compression::None, Arc::new(rows)), options))
+    let rows = Rows { copied, snapshot: Mutex::new(Some(snapshot)) };
+    Ok(matched.open(spec, encodings, DataFile::fixed(&spec.location.path, bytes, rows), options))
 }
 
 fn copy(
@@ -103,8 +102,8 @@ fn copy(
         }
         to.write_all(&count.to_be_bytes())?;
         for (cell, (_, ty)) in cells.iter().zip(&columns) {
-            let hex = cell.filter(|_| *ty == Some(DataType::BinaryView)).map(values::hex);
-            let text = hex.as_deref().map(str::as_bytes).or(*cell);
+            let digits = cell.filter(|_| *ty == Some(DataType::BinaryView)).map(hex);
+            let text = digits.as_deref().map(str::as_bytes).or(*cell);
             let length = text.map_or(Ok(-1), |text| i32::try_from(text.len())).map_err(io::Error::other)?;
             to.write_all(&length.to_be_bytes())?;
             to.write_all(text.unwrap_or_default())?;
@@ -165,21 +164,10 @@ pub(super) fn forget(shared: &Shared, site: &Site, address: &Address) {
     crate::lock(&shared.copies).retain(|(key, target, _), _| *key != site.key || *target != changed);
 }
 
-#[derive(Debug, Clone)]
 struct Rows {
     copied: Arc<Copied>,
     /// A run opens all sources before it reads one. So the snapshot ends when each of its sources has been read from.
-    snapshot: Arc<Mutex<Option<Arc<Snapshot>>>>,
-}
-
-impl Blob for Rows {
-    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(self.clone()))
-    }
-
-    fn is_unchanged(&self) -> bool {
-        true
-    }
+    snapshot: Mutex<Option<Arc<Snapshot>>>,
 }
 
 impl ReadAt for Rows {

@@ -163,7 +163,9 @@ pub(super) trait Session: Debug + Send {
     fn fingerprint(&self, columns: &[&Column]) -> String;
 
     /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the columns `key`.
-    fn delete_matching(&self, table: &str, key: &[String], rows: &str, condition: &str) -> String;
+    fn delete_matching(&self, table: &str, _key: &[String], rows: &str, condition: &str) -> String {
+        format!("delete from {table} t using {rows} s where {condition}")
+    }
 
     /// Sets columns to those of the partner in [`ROWS`].
     fn update_matching(&self, table: &str, columns: &[String], condition: &str) -> String {

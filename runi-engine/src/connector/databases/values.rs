@@ -8,7 +8,6 @@ use arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
 use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -91,11 +90,4 @@ fn shown(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
 /// The text of the first number, date or time. An instant is in UTC.
 pub(super) fn first_text(column: &dyn Array) -> Option<String> {
     shown(column, "").ok()?.iter().next()?.map(str::to_owned)
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    // Writing to a string cannot fail.
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    text
 }

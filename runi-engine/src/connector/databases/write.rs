@@ -9,7 +9,7 @@ use super::site::{Address, Site};
 use super::transaction::Transaction;
 use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::sink::{Batch, Published, SinkSpec, TempDirectory};
+use crate::sink::{Batch, Published, SinkSpec};
 use crate::sql::types::from_arrow;
 use arrow::datatypes::FieldRef;
 use runi_model::ir::WriteMode;
@@ -18,7 +18,6 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-#[derive(Debug)]
 struct Stage {
     shared: Arc<Shared>,
     address: Address,
@@ -27,7 +26,6 @@ struct Stage {
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
     transaction: Option<Arc<Transaction>>,
-    directory: TempDirectory,
     claim: Arc<Claim>,
 }
 
@@ -55,7 +53,9 @@ pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn 
     }
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
     let (shared, load, interrupt) = (Arc::clone(shared), Load::new(spec, changes, file), Arc::clone(&spec.interrupt));
-    Ok(staged::sink(writer, address.shown.clone(), Stage { shared, address, site, load, interrupt, transaction: None, directory, claim }))
+    let shown = address.shown.clone();
+    let mut stage = Stage { shared, address, site, load, interrupt, transaction: None, claim };
+    Ok(staged::sink(writer, directory, shown, move |written, batch| stage.prepare(written, batch)))
 }
 
 /// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
@@ -65,9 +65,9 @@ fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> 
     }
 }
 
-impl staged::Stage for Stage {
+impl Stage {
     fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { shared, address, site, load, interrupt, transaction, claim, .. } = self;
+        let Stage { shared, address, site, load, interrupt, transaction, claim } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check().map_err(address.failed("write"))?;
         let transaction = transaction.insert(Transaction::of(shared, site, &load.run, interrupt)?);
@@ -75,9 +75,5 @@ impl staged::Stage for Stage {
             .change(load.id.clone(), |session| load.prepare(&mut Table::hold(session, address)?, batch, &shared.root, interrupt));
         prepared.map_err(failed(&load.sink, address))?;
         serde_json::to_value(&*load).map_err(EngineError::engine("cannot plan a publish"))
-    }
-
-    fn directory(&mut self) -> &mut TempDirectory {
-        &mut self.directory
     }
 }

@@ -1,8 +1,8 @@
 //! Reads an object in parts. When somebody reads from start to end, the next part is requested before it is needed.
 
 use super::explained;
-use crate::connector::ReadAt;
 use crate::connector::background::{receive, start};
+use crate::connector::{Blob, ReadAt};
 use crate::lock;
 use bytes::Bytes;
 use object_store::path::Path;
@@ -52,11 +52,6 @@ impl Content {
         Self { store, path, size, whole: Arc::default() }
     }
 
-    pub(super) fn open(&self) -> Arc<dyn ReadAt> {
-        let parts = Parts { size: PART, end: self.size, current: None, previous: None, next: None };
-        Arc::new(OpenObject { content: self.clone(), parts: Mutex::new(parts) })
-    }
-
     /// Sends a request for a range.
     fn request(&self, range: Range<u64>) -> io::Result<Receiver<object_store::Result<Part>>> {
         let Self { store, path, whole, .. } = self.clone();
@@ -72,6 +67,18 @@ impl Content {
                 part => Ok(Part { start: range.start, bytes: part? }),
             }
         })
+    }
+}
+
+/// On its own, it is a data file of a table, which nobody changes.
+impl Blob for Content {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        let parts = Parts { size: PART, end: self.size, current: None, previous: None, next: None };
+        Ok(Arc::new(OpenObject { content: self.clone(), parts: Mutex::new(parts) }))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
     }
 }
 

@@ -23,10 +23,6 @@ struct Object {
     meta: ObjectMeta,
 }
 
-/// A data file of a table, which nobody changes.
-#[derive(Debug)]
-struct TableFile(Content);
-
 /// A data file of the table at `address`.
 ///
 /// # Errors
@@ -36,7 +32,7 @@ pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFil
     let failed = |error| EngineError::io("read", &shown)(io::Error::new(io::ErrorKind::InvalidInput, error));
     let (store, table) = store(address)?;
     let path = Path::parse(format!("{table}/{name}")).map_err(failed)?;
-    Ok(DataFile::new(shown, size, Compression::None, Arc::new(TableFile(Content::new(store, path, size)))))
+    Ok(DataFile::new(shown, size, Compression::None, Arc::new(Content::new(store, path, size))))
 }
 
 /// The objects of a source, sorted by path.
@@ -84,7 +80,7 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
 
 impl Blob for Object {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(self.content.open())
+        self.content.open()
     }
 
     fn is_unchanged(&self) -> bool {
@@ -102,15 +98,5 @@ impl Blob for Object {
     fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
         // Web servers that do not tell the time get the year 1970.
         Some(self.meta.last_modified).filter(|modified| modified.timestamp() > 0)
-    }
-}
-
-impl Blob for TableFile {
-    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(self.0.open())
-    }
-
-    fn is_unchanged(&self) -> bool {
-        true
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{store, wait};
 use crate::connector::Sink;
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput};
 use arrow::array::RecordBatch;
 use object_store::path::Path;
@@ -70,11 +70,8 @@ pub(super) type Version = (Option<String>, Option<String>);
 pub(super) fn version(address: &str) -> Result<Option<Version>, EngineError> {
     let (store, path) = store(address)?;
     let found = wait(async move { store.get_opts(&path, GetOptions { head: true, ..GetOptions::default() }).await });
-    match found {
-        Ok(found) => Ok(Some((found.meta.e_tag.clone(), found.attributes.get(&ID).map(|id| id.as_ref().to_owned())))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(EngineError::io("write", address)(error)),
-    }
+    let found = if_found(found).map_err(EngineError::io("write", address))?;
+    Ok(found.map(|found| (found.meta.e_tag.clone(), found.attributes.get(&ID).map(|id| id.as_ref().to_owned()))))
 }
 
 impl Sink for OpenObject {
@@ -166,10 +163,7 @@ fn object(address: &str, name: &str) -> Result<Path, EngineError> {
 /// Removes an object in the store of `address`, if it exists.
 pub(super) fn remove_object(address: &str, path: Path) -> Result<(), EngineError> {
     let (store, _) = store(address)?;
-    match wait(async move { store.delete(&path).await }) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(EngineError::io("write", address)(error)),
-        _ => Ok(()),
-    }
+    if_found(wait(async move { store.delete(&path).await })).map(drop).map_err(EngineError::io("write", address))
 }
 
 impl Plan {

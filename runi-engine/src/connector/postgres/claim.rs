@@ -6,11 +6,7 @@
 use super::session::Session;
 use super::{Databases, Table};
 use crate::error::EngineError;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
-
-/// The connections that hold claims, by name.
-pub(super) type Holders = Mutex<BTreeMap<String, Weak<Session>>>;
+use std::sync::{Arc, Weak};
 
 /// The right to write to a table, until it is dropped.
 #[derive(Debug)]

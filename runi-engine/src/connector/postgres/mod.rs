@@ -55,7 +55,8 @@ struct Databases {
     root: PathBuf,
     /// All sources that are open at the same time see the same rows.
     snapshots: InUse<String, Snapshot>,
-    holders: claim::Holders,
+    /// The connections that hold claims, by name.
+    holders: InUse<String, Session>,
     /// By connection and run.
     transactions: InUse<(String, String), Transaction>,
 }

@@ -3,15 +3,15 @@
 use super::Table;
 use super::catalog::{self, Relation};
 use super::session::{Session, io_error};
-use crate::connector::{Blob, DataFile, ReadAt};
+use crate::connector::{DataFile, ReadAt};
 use crate::error::EngineError;
 use crate::source::postgres::{Columns, Encoding};
-use crate::source::{Comparison, Drift, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec};
+use crate::source::{Comparison, OpenSource, ReadOptions, SourceSpec};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::channel::mpsc::{Receiver, Sender, channel};
 use futures::executor::block_on;
 use futures::{SinkExt, StreamExt};
-use runi_model::ir::{Compression, DELETED_FIELD};
+use runi_model::ir::DELETED_FIELD;
 use std::io;
 use std::sync::{Arc, Mutex};
 
@@ -73,11 +73,11 @@ pub(super) fn open(
     };
     let from =
         if relation.add_deleted(spec) { format!("{table}, (select false as {DELETED_FIELD}) as \"runi:row\"") } else { table.to_string() };
-    let columns = Columns::new(spec, relation.columns.iter().map(|column| column.name.clone()).collect())?;
+    let mut columns = Columns::new(spec, relation.columns.iter().map(|column| column.name.clone()).collect())?;
     let sent = relation.columns.iter().zip(columns.types());
     let sent = sent.map(|(column, ty)| ty.map_or_else(|| ("null".to_owned(), Encoding::Text), |ty| column.sent(ty)));
     let (expressions, encodings): (Vec<String>, Vec<Encoding>) = sent.unzip();
-    let has_unique_keys = has_unique_keys(&relation, spec, &columns);
+    columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
     let queries = queries(&from, &relation, blocks, spec, &expressions.join(", "));
     let connections = std::thread::available_parallelism().map_or(1, usize::from).min(queries.len());
@@ -94,10 +94,8 @@ pub(super) fn open(
         parts.push(receiver);
     }
     let rows = Rows { parts, next: 0, left: queries.len(), message: Bytes::new(), position: 0 };
-    let stream = Stream { rows: Arc::new(Mutex::new(rows)), _snapshot: Arc::clone(snapshot) };
-    let file = DataFile::new(address, bytes, Compression::None, Arc::new(stream));
-    let source = columns.open(spec, encodings, file, options);
-    Ok(if has_unique_keys { OpenSource { reader: Box::new(UniqueRows(source.reader)), ..source } } else { source })
+    let stream = Stream { rows: Mutex::new(rows), _snapshot: Arc::clone(snapshot) };
+    Ok(columns.open(spec, encodings, DataFile::fixed(address, bytes, stream), options))
 }
 
 /// Whether the table has a unique index for each key of the contract.
@@ -107,35 +105,6 @@ fn has_unique_keys(relation: &Relation, spec: &SourceSpec<'_>, columns: &Columns
     let is_unique =
         |key: &[String]| relation.unique.iter().any(|index| index.iter().all(|column| key.contains(column) && apart.contains(&column)));
     spec.contract.is_some_and(|contract| contract.unique_columns().all(is_unique))
-}
-
-/// The rows of a table whose keys the database keeps unique.
-struct UniqueRows(Box<dyn SourceReader>);
-
-impl SourceReader for UniqueRows {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
-        self.0.next()
-    }
-
-    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
-        self.0.finish()
-    }
-
-    fn check_unchanged(&self) -> Result<(), EngineError> {
-        self.0.check_unchanged()
-    }
-
-    fn late_drift(&self) -> Vec<Drift> {
-        self.0.late_drift()
-    }
-
-    fn position(&self) -> (u64, u64) {
-        self.0.position()
-    }
-
-    fn has_unique_keys(&self) -> bool {
-        true
-    }
 }
 
 /// The `copy` statements whose results are the rows.
@@ -212,14 +181,12 @@ fn send(session: Session, queries: Vec<String>, mut to: Sender<Message>) -> Resu
 }
 
 /// The rows of a table as a file that can be read once.
-#[derive(Debug, Clone)]
 struct Stream {
-    rows: Arc<Mutex<Rows>>,
+    rows: Mutex<Rows>,
     /// It must not end before the rows were read.
     _snapshot: Arc<Snapshot>,
 }
 
-#[derive(Debug)]
 struct Rows {
     /// Each sends the results of every n-th `copy`.
     parts: Vec<Receiver<Message>>,
@@ -231,16 +198,6 @@ struct Rows {
     message: Bytes,
     /// Its position in the file.
     position: u64,
-}
-
-impl Blob for Stream {
-    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(self.clone()))
-    }
-
-    fn is_unchanged(&self) -> bool {
-        true
-    }
 }
 
 impl ReadAt for Stream {

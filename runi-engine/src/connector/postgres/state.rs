@@ -4,10 +4,10 @@
 
 use super::session::Session;
 use super::{Table, catalog};
+use crate::connector::hex;
 use crate::error::EngineError;
 use crate::sink::NewPosition;
 use serde::{Deserialize, Serialize};
-use std::fmt::Write as _;
 
 pub(super) const STATE: &str = "runi";
 
@@ -57,10 +57,7 @@ pub(super) struct Position {
 
 impl Position {
     pub(super) fn new(series: String, new: &NewPosition) -> Self {
-        let mut hex = String::with_capacity(new.bytes.len() * 2);
-        // Writing to a string cannot fail.
-        new.bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-        Self { series, id: new.id, hex }
+        Self { series, id: new.id, hex: hex(&new.bytes) }
     }
 
     pub(super) fn store(&self, session: &Session, table: &Table) -> Result<(), EngineError> {

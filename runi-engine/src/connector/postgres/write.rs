@@ -9,19 +9,17 @@ use super::transaction::Transaction;
 use super::{Databases, Table, state};
 use crate::connector::{Sink, staged};
 use crate::error::EngineError;
-use crate::sink::{Batch, Published, SinkSpec, TempDirectory};
+use crate::sink::{Batch, Published, SinkSpec};
 use runi_model::sql::quote_name;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-#[derive(Debug)]
 struct Stage {
     databases: Arc<Databases>,
     load: Load,
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. The server undoes them when its last sink is dropped without a commit.
     transaction: Option<Arc<Transaction>>,
-    directory: TempDirectory,
     claim: Claim,
 }
 
@@ -42,12 +40,13 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     let (writer, directory, file) = staged::create(spec, &databases.root)?;
     let load = Load::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
-    Ok(staged::sink(writer, address.to_owned(), Stage { databases, load, interrupt, transaction: None, directory, claim }))
+    let mut stage = Stage { databases, load, interrupt, transaction: None, claim };
+    Ok(staged::sink(writer, directory, address.to_owned(), move |written, batch| stage.prepare(written, batch)))
 }
 
-impl staged::Stage for Stage {
+impl Stage {
     fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<serde_json::Value, EngineError> {
-        let Stage { databases, load, interrupt, transaction, claim, .. } = self;
+        let Stage { databases, load, interrupt, transaction, claim } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check()?;
         let transaction = transaction.insert(Transaction::of(load, databases)?);
@@ -55,9 +54,5 @@ impl staged::Stage for Stage {
             return Err(EngineError::sink(&load.sink, refusal(error)?));
         }
         serde_json::to_value(&*load).map_err(EngineError::engine("cannot plan a publish"))
-    }
-
-    fn directory(&mut self) -> &mut TempDirectory {
-        &mut self.directory
     }
 }

@@ -7,7 +7,6 @@ use super::parts::{join_final, note, parts};
 use super::replace::write_rows;
 use super::series::LastCommits;
 use super::{ACCESS, ExistingTable, Table};
-use crate::blocking::block_on;
 use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::sink::staging::Staging;
@@ -154,6 +153,6 @@ impl Drop for Compaction {
 
 impl ExistingTable {
     fn read<T: Send>(&self, read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send) -> Result<T, EngineError> {
-        block_on(ACCESS, async { read(&self.load().await?) })?.map_err(|error| self.table.failed(error))
+        self.table.wait(async { read(&self.load().await?) })
     }
 }

@@ -51,7 +51,7 @@ impl ExistingTable {
     }
 
     pub(crate) fn search(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
-        Ok(self.hits(&self.wait(self.load())?, sieve)?.1)
+        Ok(self.hits(&self.table.wait(self.load())?, sieve)?.1)
     }
 
     /// Each step can be repeated after a kill, because the old files go last. `check` is called before any of them is replaced.
@@ -62,7 +62,7 @@ impl ExistingTable {
         check: &dyn Fn() -> Result<(), EngineError>,
     ) -> Result<Found, EngineError> {
         let mut staging = self.claim()?;
-        let table = self.wait(self.load())?;
+        let table = self.table.wait(self.load())?;
         let (hits, found) = self.hits(&table, sieve)?;
         if !hits.is_empty() {
             check()?;
@@ -70,7 +70,7 @@ impl ExistingTable {
         let names = |only_current: bool| -> BTreeSet<String> {
             hits.iter().filter(|hit| hit.is_current || !only_current).map(|hit| hit.file.name.clone()).collect()
         };
-        let purge = || self.wait(self.purge(names(false)));
+        let purge = || self.table.wait(self.purge(names(false)));
         if names(true).is_empty() {
             return purge().map(|()| found);
         }
@@ -81,16 +81,12 @@ impl ExistingTable {
         self.commit(Change::upkeep(&self.table, Purpose::Erase, files, names(true)), staging, connectors, purge).map(|()| found)
     }
 
-    fn wait<T: Send>(&self, work: impl Future<Output = DeltaResult<T>> + Send) -> Result<T, EngineError> {
-        block_on(ACCESS, work)?.map_err(|error| self.table.failed(error))
-    }
-
     /// Searches all data files in the directory, whichever version they belong to.
     fn hits(&self, table: &DeltaTable, sieve: &mut Sieve) -> Result<(Vec<Hit>, Found), EngineError> {
         let state = table.snapshot().map_err(|error| self.table.failed(error))?;
         let mut files = list(state);
         let current: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();
-        let stored = self.wait(objects(table))?.into_iter().map(|object| (object.location.to_string(), object.size));
+        let stored = self.table.wait(objects(table))?.into_iter().map(|object| (object.location.to_string(), object.size));
         let old = stored.filter(|(name, _)| is_data_file(name) && !current.contains(name));
         files.extend(old.map(|(name, bytes)| ListedFile { values: hive::values(&name).collect(), name, bytes, vector: None }));
         let (columns, mut hits, mut found) = (state.snapshot().arrow_schema(), Vec::new(), Found::default());

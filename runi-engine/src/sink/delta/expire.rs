@@ -2,11 +2,10 @@
 //!
 //! `vacuum` lists the table and reads its whole log. This only reads the entries that it deletes, so its cost does not grow with the table.
 
+use super::ExistingTable;
 use super::data_file::file_id;
 use super::position::Positions;
 use super::vacuum::{RETENTION, check_retention, delete};
-use super::{ACCESS, ExistingTable};
-use crate::blocking::block_on;
 use crate::deletion_vector::file_of;
 use crate::delta::{actions, checkpoint_name, entry_name, load_version};
 use crate::error::EngineError;
@@ -40,15 +39,14 @@ impl ExistingTable {
     pub(crate) fn expire(&self) -> Result<(), EngineError> {
         // A restore must not bring a file back in the meantime.
         let _claim = self.claim()?;
-        let done = block_on(ACCESS, async {
+        self.table.wait(async {
             let now = self.load().await?;
             let Some(versions) = expired(&now).await? else { return Ok(()) };
             let first_kept = load_version(&self.table.path, versions.end).await?;
             // After a kill, the entries must still be there to name the other files.
             delete(&now, unused(versions.clone(), [&first_kept, &now]).await?).await?;
             delete(&now, versions.flat_map(|version| [entry_name(version), checkpoint_name(version)]).collect()).await
-        })?;
-        done.map_err(|error| self.table.failed(error))
+        })
     }
 }
 

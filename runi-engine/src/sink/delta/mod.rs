@@ -40,7 +40,7 @@ use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
 use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
-use deltalake_core::{DeltaTable, DeltaTableError};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::WriteMode;
 use runi_model::scalar::Duration;
@@ -99,7 +99,7 @@ impl Table {
             schema,
             notes,
         };
-        let find = || block_on(ACCESS, load(&table.path))?.map_err(|error| table.failed(error));
+        let find = || table.wait(load(&table.path));
         let found = match find()? {
             Some(found) => found,
             None => match storage::storage(target).check_empty() {
@@ -132,6 +132,11 @@ impl Table {
     /// The columns of the table after a commit, if they change.
     fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, String> {
         schema::changed(&self.schema, &state.schema(), self.mode.keeps_rows(), self.notes.contains_key(super::CONTRACT))
+    }
+
+    /// Waits for the library to do something with the table.
+    fn wait<T: Send>(&self, work: impl Future<Output = DeltaResult<T>> + Send) -> Result<T, EngineError> {
+        block_on(ACCESS, work)?.map_err(|error| self.failed(error))
     }
 
     /// Reports errors of the operating system and of stores, such as a full disk, as I/O errors.

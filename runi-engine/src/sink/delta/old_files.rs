@@ -3,13 +3,14 @@
 use super::Table;
 use super::data_file::NewFile;
 use super::storage::storage;
+use crate::batches::batch_of;
 use crate::connector::{DataFile, OpenFile};
 use crate::deletion_vector::{DeletedRows, ReadError};
 use crate::error::EngineError;
 use crate::sink::encode::EncodeError;
 use crate::sink::new_keys::{KeySet, Match, NewKeys, WantedKeys};
 use crate::sink::partition::Partition;
-use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
 use arrow::datatypes::{FieldRef, SchemaRef};
@@ -135,12 +136,12 @@ impl OldFile {
 
     /// A staged file. None of its rows were searched yet.
     pub(super) fn staged(sink: &str, file: &NewFile) -> Result<Self, EngineError> {
-        Ok(Self { partition: file.partition.clone(), ..Self::new(sink, String::new(), staged_file(&file.staged)?)? })
+        Ok(Self { partition: file.partition.clone(), ..Self::new(sink, String::new(), DataFile::at(&file.staged, Compression::None)?)? })
     }
 
     /// A staged file, of which all rows are new.
     pub(super) fn of_new_rows(sink: &str, path: &Path) -> Result<Self, EngineError> {
-        let file = Self::new(sink, String::new(), staged_file(path)?)?;
+        let file = Self::new(sink, String::new(), DataFile::at(path, Compression::None)?)?;
         Ok(Self { found: Some(BooleanBuffer::new_set(file.stored_rows())), ..file })
     }
 
@@ -209,8 +210,7 @@ impl OldFile {
             first += batch.num_rows();
             let batch = filter_record_batch(&batch, &BooleanArray::new(wanted, None))?;
             let columns = schema.fields().iter().map(|field| file.column(&batch, field)).collect::<Result<_, _>>()?;
-            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-            Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
+            Ok(batch_of(Arc::clone(&schema), columns, batch.num_rows())?)
         }))
     }
 
@@ -224,8 +224,4 @@ impl OldFile {
             }
         }
     }
-}
-
-fn staged_file(path: &Path) -> Result<DataFile, EngineError> {
-    DataFile::local(path.to_owned(), path.to_string_lossy().into_owned(), Compression::None)
 }

@@ -7,7 +7,7 @@ use super::{ACCESS, load, vacuum};
 use crate::blocking::block_on;
 use crate::connector::{NOTES, Target};
 use crate::delta::{address, io_error, message, unloaded};
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::intervals;
 use crate::sink::batch::NO_POSITION;
 use chrono::{DateTime, Utc};
@@ -18,7 +18,6 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::io;
 use std::path::PathBuf;
 
 const FILE_START: &str = "position-";
@@ -76,10 +75,7 @@ impl StagedPosition {
 pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
     let path = PathBuf::from(&target.location.path);
     let resolved = if address(&path).is_some() { Ok(path.clone()) } else { target.root.join(&path).canonicalize() };
-    let path = match resolved {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        found => found.map_err(EngineError::io("read", &path))?,
-    };
+    let Some(path) = if_found(resolved).map_err(EngineError::io("read", &path))? else { return Ok(None) };
     let read = async {
         let Some(table) = load(&path).await? else { return Ok(None) };
         let positions = Positions::of(target.series);

@@ -191,13 +191,10 @@ impl ExistingTable {
     fn write(&self, task: Task<'_>) -> Result<TableChange, EngineError> {
         let mut staging = self.claim()?;
         let change = self.preview(task)?;
-        let load = || block_on(ACCESS, self.load())?.map_err(|error| self.table.failed(error));
+        let load = || self.table.wait(self.load());
         let planned = match task {
             Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
-            Task::Vacuum(keep) => {
-                let done = block_on(ACCESS, async { self.vacuum(&self.load().await?, keep, false).await })?;
-                return done.map(|_| change).map_err(|error| self.table.failed(error));
-            }
+            Task::Vacuum(keep) => return self.table.wait(async { self.vacuum(&self.load().await?, keep, false).await }).map(|_| change),
             Task::Compact => {
                 let found = load()?;
                 let groups = groups(found.snapshot().map_err(|error| self.table.failed(error))?);
@@ -212,7 +209,7 @@ impl ExistingTable {
             Task::Restore(version) => {
                 // If the restore then fails, these intervals only run again.
                 if let Some(first) = change.undone_runs.iter().min() {
-                    block_on(ACCESS, position::remove_notes(&load()?, first))?.map_err(|error| self.table.failed(error))?;
+                    self.table.wait(position::remove_notes(&load()?, first))?;
                 }
                 Change::upkeep(&self.table, Purpose::Restore(version), Vec::new(), Default::default())
             }

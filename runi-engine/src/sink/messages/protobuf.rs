@@ -1,8 +1,9 @@
 //! Writes rows as Protobuf messages. The number of a field is the position of its column.
 
 use super::{items, map_value, number, unsupported};
+use crate::calendar;
 use arrow::array::{Array, AsArray, StructArray};
-use arrow::datatypes::{DataType, Field, Fields, Float32Type, Float64Type, TimeUnit};
+use arrow::datatypes::{DataType, Field, Fields, Float32Type, Float64Type};
 use arrow::util::display::array_value_to_string;
 use prost_reflect::prost::encoding::{WireType, double, encode_key, encode_varint, float, int64};
 
@@ -76,12 +77,7 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
         // Negative numbers and those above `i64::MAX` have the same bits as `int64`.
         (ty, Some(number)) if ty.is_integer() => int64::encode(tag, &(number as i64), to),
         (DataType::Timestamp(unit, _), Some(number)) => {
-            let per_second: i128 = match unit {
-                TimeUnit::Second => 1,
-                TimeUnit::Millisecond => 1000,
-                TimeUnit::Microsecond => 1_000_000,
-                TimeUnit::Nanosecond => 1_000_000_000,
-            };
+            let per_second = i128::from(calendar::per_second(*unit));
             int64::encode(1, &(number.div_euclid(per_second) as i64), &mut inner);
             int64::encode(2, &((number.rem_euclid(per_second) * 1_000_000_000 / per_second) as i64), &mut inner);
             delimited(tag, &inner, to);

@@ -2,7 +2,7 @@
 
 use super::{PartitionStore, ending_of_all, overtaken};
 use crate::connector::{display_path, walk};
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::sink::file::FileStep;
 use crate::sink::local::LocalStep;
 use crate::sink::path::{FileId, exact, relocate, sync_directory};
@@ -125,9 +125,7 @@ impl DirectoryStep {
         // The directory of the sink may be new, too.
         let directories: BTreeSet<&Path> =
             files.flat_map(|file| self.partitions_of(file).chain(self.directory.ancestors().take(2))).collect();
-        directories.into_par_iter().try_for_each(|directory| match sync_directory(directory) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(EngineError::io("write", directory)(error)),
-            _ => Ok(()),
-        })
+        let sync = |directory: &Path| if_found(sync_directory(directory)).map(drop).map_err(EngineError::io("write", directory));
+        directories.into_par_iter().try_for_each(sync)
     }
 }

@@ -41,12 +41,8 @@ impl CsvFormat {
         }
     }
 
-    pub(super) fn with_columns(self, columns: Vec<String>, targets: Vec<Option<usize>>, names_are_data: bool) -> Self {
-        Self { columns, targets, names_are_data, ..self }
-    }
-
-    pub(super) fn with_width(self, width: usize) -> Self {
-        Self { width, ..self }
+    pub(super) fn with_columns(self, columns: Vec<String>, targets: Vec<Option<usize>>, names_are_data: bool, width: usize) -> Self {
+        Self { columns, targets, names_are_data, width, ..self }
     }
 
     /// The values of all cells, without quotes.

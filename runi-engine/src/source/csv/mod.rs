@@ -87,17 +87,13 @@ pub(super) fn open(spec: &SourceSpec<'_>, format: &Csv, files: Vec<DataFile>, op
         };
         let has_one_column = columns.len() == 1;
         if spec.needs(&in_path) {
-            let format = format.with_columns(columns, targets, names_are_data);
+            let format = format.with_columns(columns, targets, names_are_data, names.len());
             opened.push(TextFile { file, format, has_header: *header, has_one_column, in_path });
         }
     }
-    let width = names.len();
     let schema = match spec.contract {
         Some(contract) => contract_schema(contract),
         None => Arc::new(Schema::new(names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect::<Vec<_>>())),
     };
-    let drift = drift::check(spec, drifts)?;
-    let files = opened.into_iter().map(|file| TextFile { format: file.format.with_width(width), ..file }).collect();
-    let reader = TextReader::new(spec.name, Arc::clone(&schema), files, framing, options);
-    Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
+    Ok(TextReader::new(spec.name, schema, opened, framing, options).into_source(drift::check(spec, drifts)?))
 }

@@ -37,6 +37,12 @@ impl Keys {
         self.meanings.push(meaning);
         self.quoted.push(quoted);
     }
+
+    /// Adds the unknown keys among `seen`, whose drift is already reported.
+    pub(super) fn ignore_others(&mut self, seen: &Names) {
+        let others: Vec<&str> = seen.iter().filter(|key| self.names.find(key.as_bytes(), 0).is_none()).collect();
+        others.into_iter().for_each(|key| self.push(key, Key::Ignored));
+    }
 }
 
 /// The format of one file.

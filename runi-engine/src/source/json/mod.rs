@@ -55,15 +55,12 @@ pub(super) fn open(spec: &SourceSpec<'_>, files: Vec<DataFile>, options: &ReadOp
         (Some(contract), Some(known)) => (contract_schema(contract), known),
         _ => infer(&seen),
     };
-    // The drift of these keys is already reported.
-    let reported: Vec<&str> = seen.keys.iter().filter(|key| keys.names.find(key.as_bytes(), 0).is_none()).collect();
-    reported.into_iter().for_each(|key| keys.push(key, Key::Ignored));
+    keys.ignore_others(&seen.keys);
     let (keys, width) = (Arc::new(keys), schema.fields().len());
     let format = || JsonFormat::new(Arc::clone(&keys), width, spec.contract.map(ExtraKeys::new));
     let file = |(file, in_path)| TextFile { file, format: format(), has_header: false, has_one_column: false, in_path };
     let files = needed.into_iter().map(file).collect();
-    let reader = TextReader::new(spec.name, Arc::clone(&schema), files, Framing::Lines, options);
-    Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
+    Ok(TextReader::new(spec.name, schema, files, Framing::Lines, options).into_source(drift))
 }
 
 /// The file with the root of its records, if it is not JSON lines, and the first records.

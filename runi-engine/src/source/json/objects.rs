@@ -1,7 +1,7 @@
 //! JSON objects that are not lines of a file, such as the messages of a topic.
 
 use super::extra::ExtraKeys;
-use super::format::{JsonFormat, Key};
+use super::format::JsonFormat;
 use super::{differences, infer, keys_of, sample};
 use crate::error::EngineError;
 use crate::source::drift::{self, Drift};
@@ -21,9 +21,7 @@ pub(in crate::source) fn open(spec: &SourceSpec<'_>, head: &Head, elsewhere: &[&
     elsewhere.iter().for_each(|name| seen.add(name, DataType::Null));
     let (schema, mut keys) = spec.contract.map_or_else(|| infer(&seen), |contract| (contract_schema(contract), keys_of(contract)));
     let drift = drift::check(spec, spec.contract.map(|contract| differences(contract, &keys, &seen)).unwrap_or_default())?;
-    // The drift of these keys is already reported.
-    let reported: Vec<&str> = seen.keys.iter().filter(|key| keys.names.find(key.as_bytes(), 0).is_none()).collect();
-    reported.into_iter().for_each(|key| keys.push(key, Key::Ignored));
+    keys.ignore_others(&seen.keys);
     let format = JsonFormat::new(Arc::new(keys), schema.fields().len(), spec.contract.map(ExtraKeys::new));
     Ok((schema, Arc::new(format), drift))
 }

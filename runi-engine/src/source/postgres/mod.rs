@@ -28,6 +28,8 @@ pub(crate) struct Columns {
     targets: Vec<Option<usize>>,
     drift: Vec<Drift>,
     names_are_data: bool,
+    /// Whether the database keeps all keys of the contract unique.
+    pub(crate) has_unique_keys: bool,
 }
 
 impl Columns {
@@ -37,7 +39,8 @@ impl Columns {
         let Some(contract) = spec.contract else {
             let fields: Vec<Field> = names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect();
             let targets = (0..names.len()).map(Some).collect();
-            return Ok(Self { names, schema: Arc::new(Schema::new(fields)), targets, drift: Vec::new(), names_are_data: false });
+            let schema = Arc::new(Schema::new(fields));
+            return Ok(Self { names, schema, targets, drift: Vec::new(), names_are_data: false, has_unique_keys: false });
         };
         let matched = ColumnMatch::by_name(contract, &names);
         let is_read = |field: &usize| contract.fields.get(*field).is_some_and(|field| field.ty != types::DataType::Unknown);
@@ -47,6 +50,7 @@ impl Columns {
             targets: matched.fields.into_iter().map(|field| field.filter(is_read)).collect(),
             drift: drift::check(spec, matched.drift)?,
             names_are_data: matched.names_are_data,
+            has_unique_keys: false,
         })
     }
 
@@ -61,8 +65,9 @@ impl Columns {
         let columns = columns.map(|((name, encoding), target)| Column { name, encoding, target }).collect();
         let format = TableRows { columns, names_are_data: self.names_are_data, width: self.schema.fields().len() };
         let file = TextFile { file, format, has_header: false, has_one_column: false, in_path: PathValues::new() };
-        let reader = TextReader::new(spec.name, Arc::clone(&self.schema), vec![file], Framing::Lengths, options);
-        OpenSource { schema: self.schema, drift: self.drift, rows: None, reader: Box::new(reader) }
+        let mut reader = TextReader::new(spec.name, self.schema, vec![file], Framing::Lengths, options);
+        reader.has_unique_keys = self.has_unique_keys;
+        reader.into_source(self.drift)
     }
 }
 

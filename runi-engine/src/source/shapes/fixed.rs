@@ -34,9 +34,7 @@ pub(in crate::source) fn open(
             opened.push(TextFile { file, format: Arc::clone(&columns), has_header: false, has_one_column: false, in_path });
         }
     }
-    let drift = drift::check(spec, drifts)?;
-    let reader = TextReader::new(spec.name, Arc::clone(&schema), opened, Framing::Lines, options);
-    Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
+    Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift::check(spec, drifts)?))
 }
 
 #[derive(Debug)]

@@ -133,7 +133,7 @@ impl Start {
 /// # Errors
 /// When the workbook cannot be read, or does not have the sheet.
 pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, EngineError> {
-    let file = DataFile::local(path.to_path_buf(), path.to_string_lossy().into_owned(), Compression::Auto)?;
+    let file = DataFile::at(path, Compression::Auto)?;
     let sheet = Sheet { name: name.map(str::to_owned), ..Sheet::default() };
     with_workbook(("sample", &file.name, &sheet), text::whole("sample", &file, MAX_FILE + 1)?, |workbook| {
         let (mut rows, mut total) = (Vec::new(), None);

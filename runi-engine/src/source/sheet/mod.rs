@@ -147,8 +147,7 @@ pub(super) fn open(
         }
     }
     let (schema, drift) = (schema.unwrap_or_else(|| Arc::new(Schema::empty())), drift::check(spec, drifts)?);
-    let reader = TextReader::new(spec.name, Arc::clone(&schema), opened, Framing::Lines, options);
-    Ok(OpenSource { schema, drift, rows: None, reader: Box::new(reader) })
+    Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift))
 }
 
 /// Which cells of one workbook become lines.

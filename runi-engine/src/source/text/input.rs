@@ -73,7 +73,7 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
 /// # Errors
 /// When the file cannot be opened. If the compressed data is invalid, the reader returns [`io::ErrorKind::InvalidData`].
 pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, EngineError> {
-    let file = DataFile::local(path.to_path_buf(), path.to_string_lossy().into_owned(), Compression::Auto)?;
+    let file = DataFile::at(path, Compression::Auto)?;
     let input = Input::open(&file.name, &file, &Arc::default())?;
     Ok(Box::new(input.decoder))
 }
@@ -86,7 +86,7 @@ pub fn converted(path: &Path, shape: &Shape) -> Result<Box<dyn Read>, EngineErro
     if shape.is_plain() {
         return decompressed(path);
     }
-    let file = DataFile::local(path.to_path_buf(), path.to_string_lossy().into_owned(), Compression::Auto)?;
+    let file = DataFile::at(path, Compression::Auto)?;
     Ok(Box::new(Input::open(&"sample".into(), &file.with_reading(|reading| reading.shape = shape.clone()), &Arc::default())?))
 }
 

@@ -15,7 +15,7 @@ pub use input::{converted, decompressed};
 use super::cell::Cell;
 use super::drift::Drift;
 use super::path_columns::PathValues;
-use super::{InputFile, Piece, ReadOptions, SourceReader, SourceSpec, foreign};
+use super::{InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, foreign};
 use crate::connector::DataFile;
 use crate::error::EngineError;
 use crate::lock;
@@ -117,6 +117,7 @@ pub(super) struct TextReader<F> {
     /// The stored size of all files.
     total: u64,
     state: Mutex<ReadState<F>>,
+    pub(super) has_unique_keys: bool,
 }
 
 struct ReadState<F> {
@@ -171,7 +172,12 @@ impl<F: TextFormat> TextReader<F> {
             shared: Arc::new(shared),
             done: Arc::new(AtomicU64::new(0)),
             state: Mutex::new(ReadState { next_file: 0, next_seq: 0, current: None, finished: Vec::new() }),
+            has_unique_keys: false,
         }
+    }
+
+    pub(super) fn into_source(self, drift: Vec<Drift>) -> OpenSource {
+        OpenSource { schema: Arc::clone(&self.shared.schema), drift, rows: None, reader: Box::new(self) }
     }
 
     fn open_next(&self, state: &mut ReadState<F>) -> Result<Option<FileCursor<F>>, EngineError> {
@@ -297,6 +303,10 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
 
     fn position(&self) -> (u64, u64) {
         (self.done.load(Ordering::Relaxed).min(self.total), self.total)
+    }
+
+    fn has_unique_keys(&self) -> bool {
+        self.has_unique_keys
     }
 }
 

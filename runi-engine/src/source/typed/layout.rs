@@ -1,6 +1,7 @@
 //! Converts the columns of a file to the fields of the contract.
 
 use super::{Fields, parts};
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::json;
 use crate::rows::{CellFailures, RawCell};
@@ -10,9 +11,8 @@ use crate::source::path_columns::Constant;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::distinct;
-use arrow::compute::{CastOptions, can_cast_types, cast_with_options, nullif};
+use arrow::compute::{can_cast_types, cast, nullif};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use arrow::record_batch::RecordBatchOptions;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -90,8 +90,7 @@ impl Layout {
             arrays.push(array);
             failures.extend(failed.map(|rows| CellFailures { column, rows }));
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options).map_err(cast_error())?;
+        let batch = batch_of(Arc::clone(&self.schema), arrays, rows).map_err(cast_error())?;
         Ok((batch, failures))
     }
 }
@@ -102,7 +101,7 @@ fn cast_error<E: std::fmt::Display>() -> impl FnOnce(E) -> EngineError {
 
 /// As [`cast_exactly`], for texts. A cast of Arrow would round them.
 fn parse(texts: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
-    let texts = cast_with_options(texts, &DataType::Utf8View, &CastOptions::default()).map_err(cast_error())?;
+    let texts = cast(texts, &DataType::Utf8View).map_err(cast_error())?;
     let mut data = Vec::new();
     let mut cell = |text: &str| {
         // No number or time is this long, and a cell has a maximum length.
@@ -126,9 +125,8 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<Bo
         let (out, invalid) = json::convert(&texts, ty).map_err(cast_error())?;
         return without(out, Some(lost.into_iter().fold(invalid, |invalid, lost| &invalid | &lost)));
     }
-    let options = CastOptions { safe: true, ..CastOptions::default() };
     let column = &parts::aligned(column, ty).map_err(cast_error())?;
-    let out = cast_with_options(column, ty, &options).map_err(cast_error())?;
+    let out = cast(column, ty).map_err(cast_error())?;
     let (before, after) = (column.logical_nulls(), out.logical_nulls());
     let mut lost = match (before, after) {
         (_, None) => None,
@@ -137,7 +135,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<Bo
     };
     // Arrow truncates decimals and fractions of seconds. To detect this, cast the result back and compare. Intervals cannot be cast back.
     if column.data_type().is_primitive() && ty.is_primitive() && can_cast_types(ty, column.data_type()) {
-        let back = cast_with_options(&out, column.data_type(), &options).map_err(cast_error())?;
+        let back = cast(&out, column.data_type()).map_err(cast_error())?;
         let cut = distinct(&back, column).map_err(cast_error())?;
         lost = Some(lost.map_or_else(|| cut.values().clone(), |lost| &lost | cut.values()));
     }

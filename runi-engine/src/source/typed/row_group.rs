@@ -6,12 +6,12 @@
 use super::TypedPiece;
 use super::guard::damaged;
 use super::parquet::ParquetFile;
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::lock;
 use crate::source::even_batch_rows;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::datatypes::{FieldRef, Schema};
-use arrow::record_batch::RecordBatchOptions;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder, RowSelection};
 use rustc_hash::FxHashMap;
@@ -73,9 +73,7 @@ impl RowGroup {
         let roots = self.file.typed.layout.roots.iter();
         let columns = self.columns.iter().zip(roots).map(|(column, root)| self.read_column(&mut lock(column), *root, batch));
         let (fields, arrays): (Vec<FieldRef>, Vec<ArrayRef>) = columns.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)
-            .map_err(|_| damaged(&self.file.typed.source, &self.file.typed.shown))
+        batch_of(Arc::new(Schema::new(fields)), arrays, rows).map_err(|_| damaged(&self.file.typed.source, &self.file.typed.shown))
     }
 
     fn read_column(&self, column: &mut Column, root: usize, batch: usize) -> Result<(FieldRef, ArrayRef), EngineError> {

@@ -271,8 +271,4 @@ impl Session for Snowflake {
         let part = |column: &&Column| format!("coalesce(sha2(to_varchar({})), '')", quote_name(&column.name));
         format!("sha2({})", columns.iter().map(part).collect::<Vec<_>>().join(" || ',' || "))
     }
-
-    fn delete_matching(&self, table: &str, _: &[String], rows: &str, condition: &str) -> String {
-        format!("delete from {table} t using {rows} s where {condition}")
-    }
 }

@@ -6,6 +6,7 @@ use super::client::{Client, Task, text};
 use super::http::{Http, Patience, TRANSFER, TRIES, invalid_answer};
 use crate::connector::databases::session::{StagedColumn, StagedRows};
 use crate::connector::databases::values::{self, Value as Cell};
+use crate::connector::hex;
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::consts::U16;
 use aes::cipher::{BlockCipherEncrypt, BlockModeEncrypt, KeyInit, KeyIvInit};
@@ -49,7 +50,7 @@ pub(super) fn rows(client: &Client, table: &str, rows: &StagedRows<'_>, columns:
                 Cell::Integer(value) => write!(lines, "\"{value}\"")?,
                 Cell::Float(value) => write!(lines, "\"{value:e}\"")?,
                 Cell::Text(value) => serde_json::to_writer(&mut lines, value)?,
-                Cell::Bytes(value) => write!(lines, "\"{}\"", values::hex(value))?,
+                Cell::Bytes(value) => write!(lines, "\"{}\"", hex(value))?,
             }
         }
         lines.extend_from_slice(b"}\n");

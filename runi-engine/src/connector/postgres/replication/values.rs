@@ -5,17 +5,15 @@
 
 use super::pgoutput::{Changed, push_value};
 use super::published::Published;
+use crate::connector::DataFile;
 use crate::connector::postgres::catalog::TableColumn;
 use crate::connector::postgres::session::{Session, refusal};
-use crate::connector::{Blob, DataFile, ReadAt};
 use crate::error::EngineError;
 use crate::source::postgres::Encoding;
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use bytes::Bytes;
-use runi_model::ir::{Compression, DELETED_FIELD};
+use runi_model::ir::DELETED_FIELD;
 use runi_model::sql::quote_name;
-use std::io::{self, Read};
-use std::sync::Arc;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 /// The number of rows that one query converts.
@@ -81,7 +79,7 @@ pub(super) fn open(
             }
         }
     }
-    let file = DataFile::new(spec.location.path.as_str(), file.len() as u64, Compression::None, Arc::new(Memory(file.into())));
+    let file = DataFile::fixed(&spec.location.path, file.len() as u64, Bytes::from(file));
     Ok(Some(columns.open(spec, encodings, file, &ReadOptions::default())))
 }
 
@@ -117,30 +115,5 @@ impl<'a> FromSql<'a> for Binary<'a> {
 
     fn accepts(_: &Type) -> bool {
         true
-    }
-}
-
-#[derive(Clone)]
-struct Memory(Bytes);
-
-impl std::fmt::Debug for Memory {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Memory").finish_non_exhaustive()
-    }
-}
-
-impl Blob for Memory {
-    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        Ok(Arc::new(self.clone()))
-    }
-
-    fn is_unchanged(&self) -> bool {
-        true
-    }
-}
-
-impl ReadAt for Memory {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        usize::try_from(offset).ok().and_then(|offset| self.0.get(offset..)).unwrap_or_default().read(buffer)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{EntryId, Placed, Storage, not_empty};
 use crate::connector::{DataFile, NOTES};
-use crate::error::EngineError;
+use crate::error::{EngineError, if_found};
 use crate::sink::delta::data_file::file_id;
 use crate::sink::path::{FileId, sync_directory, sync_parent};
 use crate::sink::temp::{self, DIRECTORY};
@@ -63,9 +63,7 @@ impl Storage for Directory<'_> {
     }
 
     fn open(&self, name: &str, _: u64) -> Result<DataFile, EngineError> {
-        let path = self.0.join(name);
-        let shown = path.to_string_lossy().into_owned();
-        DataFile::local(path, shown, Compression::None)
+        DataFile::at(&self.0.join(name), Compression::None)
     }
 
     fn has(&self, name: &str) -> Result<bool, EngineError> {
@@ -88,10 +86,7 @@ impl Storage for Directory<'_> {
 
     fn withdraw(&self, files: &[Placed]) -> Result<(), EngineError> {
         for (staged, name) in files {
-            match std::fs::rename(self.0.join(name), staged) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(EngineError::io("rename", staged)(error)),
-                _ => {}
-            }
+            if_found(std::fs::rename(self.0.join(name), staged)).map_err(EngineError::io("rename", staged))?;
         }
         Ok(())
     }

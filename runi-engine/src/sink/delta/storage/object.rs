@@ -3,7 +3,8 @@
 use super::{EntryId, Placed, Storage, not_empty};
 use crate::connector::object::{store, table_file, upload, wait};
 use crate::connector::{DataFile, NOTES};
-use crate::error::EngineError;
+use crate::delta::entry_name;
+use crate::error::{EngineError, if_found};
 use crate::sink::delta::data_file::file_id;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as ObjectPath;
@@ -29,8 +30,10 @@ impl Prefix<'_> {
         Ok((store, path))
     }
 
-    fn log_entry(&self, version: u64) -> Result<(Arc<dyn ObjectStore>, ObjectPath), EngineError> {
-        self.object(&format!("_delta_log/{version:020}.json"))
+    /// `None` if the table does not have this file.
+    fn head(&self, name: &str) -> Result<Option<ObjectMeta>, EngineError> {
+        let (store, path) = self.object(name)?;
+        if_found(wait(async move { store.head(&path).await })).map_err(EngineError::io("read", self.0))
     }
 
     fn upload(&self, files: &[Placed]) -> Result<(), EngineError> {
@@ -67,12 +70,7 @@ impl Storage for Prefix<'_> {
     }
 
     fn entry(&self, version: u64) -> Result<Option<EntryId>, EngineError> {
-        let (store, path) = self.log_entry(version)?;
-        match wait(async move { store.head(&path).await }) {
-            Ok(found) => Ok(Some(EntryId::Object(found.e_tag.unwrap_or_else(|| found.last_modified.to_rfc3339())))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(EngineError::io("read", self.0)(error)),
-        }
+        Ok(self.head(&entry_name(version))?.map(|found| EntryId::Object(found.e_tag.unwrap_or_else(|| found.last_modified.to_rfc3339()))))
     }
 
     fn create_log(&self) -> Result<(), EngineError> {
@@ -89,11 +87,7 @@ impl Storage for Prefix<'_> {
     }
 
     fn has(&self, name: &str) -> Result<bool, EngineError> {
-        let (store, path) = self.object(name)?;
-        match wait(async move { store.head(&path).await }) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(EngineError::io("read", self.0)(error)),
-            found => Ok(found.is_ok()),
-        }
+        Ok(self.head(name)?.is_some())
     }
 
     /// Only uploads what somebody has deleted since [`Storage::prepare`].
@@ -111,20 +105,14 @@ impl Storage for Prefix<'_> {
     fn withdraw(&self, files: &[Placed]) -> Result<(), EngineError> {
         for (_, name) in files {
             let (store, path) = self.object(name)?;
-            match wait(async move { store.delete(&path).await }) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(EngineError::io("write", self.0)(error)),
-                _ => {}
-            }
+            if_found(wait(async move { store.delete(&path).await })).map_err(EngineError::io("write", self.0))?;
         }
         Ok(())
     }
 
     fn commit(&self, version: u64, entry: &Path, _: &[Placed]) -> Result<bool, EngineError> {
-        let text = match std::fs::read(entry) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            text => text.map_err(EngineError::io("read", entry))?,
-        };
-        let (store, path) = self.log_entry(version)?;
+        let Some(text) = if_found(std::fs::read(entry)).map_err(EngineError::io("read", entry))? else { return Ok(false) };
+        let (store, path) = self.object(&entry_name(version))?;
         match wait(async move { store.put_opts(&path, text.into(), PutMode::Create.into()).await }) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
