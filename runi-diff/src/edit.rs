@@ -32,31 +32,23 @@ pub fn with_workspace_version(text: &str, version: Version) -> Option<String> {
 #[must_use]
 pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
-    let mut keys = toml_edit::Table::new();
-    // Without this, there would be an empty line `[keys]`.
-    keys.set_implicit(true);
-    let keys = manifest.entry("keys").or_insert(toml_edit::Item::Table(keys)).as_table_like_mut()?;
-    let table = keys.entry(name).or_insert(toml_edit::Item::Table(toml_edit::Table::new())).as_table_like_mut()?;
+    let keys = manifest.entry("keys").or_insert(implicit_table()).as_table_like_mut()?;
+    let table = keys.entry(name).or_insert(toml_edit::table()).as_table_like_mut()?;
     let (public, identity) = match &key.owner {
         KeyOwner::Key { public } => (Some(public), None),
         KeyOwner::Identity(identity) => (None, Some(identity)),
     };
     let issuer = identity.map(|identity| &identity.issuer).filter(|issuer| *issuer != Identity::GITHUB);
     for (field, value) in [
-        ("public", public.cloned()),
-        ("identity", identity.map(|identity| identity.identity.clone())),
-        ("issuer", issuer.cloned()),
-        ("repository", identity.and_then(|identity| identity.repository.clone())),
-        ("until", key.until.map(|date| date.to_string())),
-        ("revoked", key.revoked.map(|date| date.to_string())),
+        ("public", public.cloned().map(toml_edit::value)),
+        ("identity", identity.map(|identity| toml_edit::value(identity.identity.clone()))),
+        ("issuer", issuer.cloned().map(toml_edit::value)),
+        ("repository", identity.and_then(|identity| identity.repository.clone()).map(toml_edit::value)),
+        ("until", key.until.map(|date| toml_edit::value(date.to_string()))),
+        ("revoked", key.revoked.map(|date| toml_edit::value(date.to_string()))),
+        ("replaced", key.replaced.then(|| toml_edit::value(true))),
+        ("signs", key.limits().map(|signs| toml_edit::value(toml_edit::Array::from_iter(signs)))),
     ] {
-        match value {
-            Some(value) => table.insert(field, toml_edit::value(value)),
-            None => table.remove(field),
-        };
-    }
-    let signs = key.limits().map(|signs| toml_edit::value(toml_edit::Array::from_iter(signs)));
-    for (field, value) in [("replaced", key.replaced.then(|| toml_edit::value(true))), ("signs", signs)] {
         match value {
             Some(value) => table.insert(field, value),
             None => table.remove(field),
@@ -69,7 +61,7 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
 #[must_use]
 pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
-    let packages = manifest.entry("packages").or_insert(toml_edit::Item::Table(toml_edit::Table::new())).as_table_like_mut()?;
+    let packages = manifest.entry("packages").or_insert(toml_edit::table()).as_table_like_mut()?;
     packages.insert(name, toml_edit::value(settings.iter().copied().collect::<toml_edit::InlineTable>()));
     Some(manifest.to_string())
 }
@@ -78,10 +70,15 @@ pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option
 #[must_use]
 pub fn with_plugin(text: &str, name: &str) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
-    let mut plugins = toml_edit::Table::new();
-    plugins.set_implicit(true);
-    manifest.entry("plugins").or_insert(toml_edit::Item::Table(plugins)).as_table_like_mut()?.insert(name, toml_edit::table());
+    manifest.entry("plugins").or_insert(implicit_table()).as_table_like_mut()?.insert(name, toml_edit::table());
     Some(manifest.to_string())
+}
+
+/// A table of tables. An ordinary one would be written as a header without entries, such as `[keys]`.
+fn implicit_table() -> toml_edit::Item {
+    let mut table = toml_edit::Table::new();
+    table.set_implicit(true);
+    toml_edit::Item::Table(table)
 }
 
 /// Replaces one contract of a file with its version in `source`, or appends it if the file lacks it. `None` if `source` does not contain

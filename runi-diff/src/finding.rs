@@ -1,6 +1,6 @@
 //! A judged change: the decision, the affected places, and what current data shows.
 
-use super::change::{Change, Item};
+use super::change::Change;
 use runi_model::compatibility::{Bump, Level};
 use runi_model::probe::{Method, Sample};
 use runi_model::scalar::Date;
@@ -94,11 +94,4 @@ pub struct Finding {
     pub evidence: Vec<Evidence>,
     /// The tag that the change was found against, if that was an earlier version than the base.
     pub against: Option<String>,
-}
-
-impl Finding {
-    #[must_use]
-    pub fn item(&self) -> &Item {
-        &self.change.item
-    }
 }

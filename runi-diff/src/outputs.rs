@@ -14,7 +14,7 @@ use runi_lang::workspace::Workspace;
 use runi_model::compatibility::Verdict::{self, Breaking, Review};
 use runi_model::compatibility::rules::{P002, P003, P006, P007};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{ContractBinding, Csv, Format, Location, Pipeline, Route, SinkColumn, SinkNode};
+use runi_model::ir::{Csv, Format, Location, Pipeline, Route, SinkColumn, SinkNode};
 use runi_model::sql::SqlEngine;
 use std::cmp::Reverse;
 
@@ -23,14 +23,8 @@ struct Consumer<'p> {
     /// Such as `"Report"`, or `"Report" in the workspace reports`.
     scenario: String,
     source: &'p str,
-    binding: &'p ContractBinding,
+    contract: &'p Contract,
     location: &'p Location,
-}
-
-impl Consumer<'_> {
-    fn contract(&self) -> &Contract {
-        &self.binding.contract
-    }
 }
 
 /// Where the consumers of this workspace's outputs are.
@@ -102,9 +96,9 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
     let mut consumers = Vec::new();
     for (directory, plan, scenario) in own.chain(others) {
         for (node, source) in plan.sources() {
-            let Some(binding) = source.contract.as_deref() else { continue };
+            let Some(contract) = source.contract.as_deref().map(|binding| &binding.contract) else { continue };
             if DataPath::new(directory, &source.location.path).is_some_and(|read| read.overlaps(&written)) {
-                consumers.push(Consumer { scenario: scenario.clone(), source: &node.name, binding, location: &source.location });
+                consumers.push(Consumer { scenario: scenario.clone(), source: &node.name, contract, location: &source.location });
             }
         }
     }
@@ -129,7 +123,7 @@ fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
 fn rejected_columns(Output { plan, old, new }: &Output<'_>, consumers: &[Consumer<'_>]) -> Option<Change> {
     let sink = base_name(&new.name);
     consumers.iter().find_map(|consumer| {
-        let contract = consumer.contract();
+        let contract = consumer.contract;
         let has_header = !matches!(&consumer.location.format, Format::Csv(Csv { header: false, .. }));
         let is_new = |column: &&SinkColumn| !old.columns.iter().any(|other| other.name == column.name);
         let extra = new.columns.iter().filter(is_new).filter(|column| consumer_field(consumer, &column.name, new).is_none());
@@ -163,7 +157,7 @@ fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[
     let mut affected: Vec<(Verdict, &Consumer<'_>, &Field)> = Vec::new();
     for consumer in consumers {
         let Some(field) = consumer_field(consumer, column, sink) else { continue };
-        let drift = &consumer.contract().drift;
+        let drift = &consumer.contract.drift;
         let stops = match new {
             None => field.is_required() || drift.missing == OnFail::Fail,
             Some(new) if engine.widens(&new.ty, &field.ty) || !engine.widens(&old.ty, &field.ty) => continue,
@@ -182,7 +176,7 @@ fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[
         2 => ", and one more source".to_owned(),
         more => format!(", and {} more sources", more - 1),
     };
-    let source = format!("the source `{}` of {} ({}{more})", consumer.source, consumer.scenario, consumer.contract().name);
+    let source = format!("the source `{}` of {} ({}{more})", consumer.source, consumer.scenario, consumer.contract.name);
     let (rule, message) = match new {
         None => {
             let verb = if field.is_required() { "requires" } else { "reads" };
@@ -201,7 +195,7 @@ fn lost_column(plan: &Pipeline, sink: &SinkNode, old: &SinkColumn, consumers: &[
 
 /// The consumer's field that a column fills, by name or by alias. `None` if another column fills it.
 fn consumer_field<'r>(consumer: &'r Consumer<'_>, column: &str, sink: &SinkNode) -> Option<&'r Field> {
-    let contract = consumer.contract();
+    let contract = consumer.contract;
     let is_written = |name: &str| sink.columns.iter().any(|column| column.name == name);
     if let Some(field) = contract.field(column) {
         let has_alias = contract.renamed.iter().any(|renamed| renamed.to == column && is_written(&renamed.from));

@@ -2,7 +2,7 @@
 //! it removes.
 
 use super::change::{Change, FileSpan, Item, ItemKind};
-use super::contract::{self, ModeChange};
+use super::contract::compare_modes;
 use super::request::{Pair, RepositoryFiles};
 use super::side::Side;
 use crate::git::{CodeOwners, GitError};
@@ -61,9 +61,9 @@ fn default_mode(old: &CompatibilitySettings, new: &CompatibilitySettings, item: 
         Compatibility { mode: settings.mode.unwrap_or(mode), history: settings.history.clone().unwrap_or(history) }
     };
     let (old, new) = (with_defaults(old), with_defaults(new));
-    let ModeChange { rule, message, consumer, producer } = contract::compare_modes(&old, &new)?;
+    let change = compare_modes(&old, &new, item)?;
     let part = if old.mode == new.mode { "history" } else { "default" };
-    Some(Change { consumer, producer, ..Change::new(rule, item, part, format!("for contracts without `@compatibility`, {message}")) })
+    Some(Change { part: part.to_owned(), message: format!("for contracts without `@compatibility`, {}", change.message), ..change })
 }
 
 fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item) -> Vec<Change> {

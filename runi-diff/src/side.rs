@@ -45,19 +45,21 @@ impl Side {
     pub fn new(tree: Arc<dyn FileTree>, info: SideInfo) -> Result<Self, OpenError> {
         match tree.read(manifest::FILE) {
             Ok(bytes) => Ok(Self::with_manifest(tree, info, &bytes)),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let environment = DEFAULT_ENVIRONMENT.to_owned();
-                Ok(Self {
-                    tree,
-                    info,
-                    manifest: Manifest::default(),
-                    manifest_text: None,
-                    manifest_problems: Vec::new(),
-                    environment,
-                    files: Arc::default(),
-                })
-            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::without_manifest(tree, info)),
             Err(source) => Err(OpenError::Io { path: manifest::FILE.to_owned(), source }),
+        }
+    }
+
+    fn without_manifest(tree: Arc<dyn FileTree>, info: SideInfo) -> Self {
+        let environment = DEFAULT_ENVIRONMENT.to_owned();
+        Self {
+            tree,
+            info,
+            manifest: Manifest::default(),
+            manifest_text: None,
+            manifest_problems: Vec::new(),
+            environment,
+            files: Arc::default(),
         }
     }
 
@@ -66,13 +68,10 @@ impl Side {
         let text: Arc<str> = String::from_utf8_lossy(bytes).into();
         let reading = manifest::read(manifest::FILE, &text);
         Self {
-            tree,
-            info,
             manifest: reading.manifest,
             manifest_text: Some(text),
             manifest_problems: reading.diagnostics,
-            environment: DEFAULT_ENVIRONMENT.to_owned(),
-            files: Arc::default(),
+            ..Self::without_manifest(tree, info)
         }
     }
 

@@ -99,7 +99,8 @@ fn shown(value: &Value) -> &str {
 /// Names a part in messages, as the contract writes it.
 fn tag(key: &str) -> String {
     match key {
-        "doc" | "description" => format!("the {}", if key == "doc" { "docstring" } else { "description" }),
+        "doc" => "the docstring".to_owned(),
+        "description" => "the description".to_owned(),
         "type" => "the type".to_owned(),
         "name" => "the name".to_owned(),
         "enumeration" => "`@enum_policy`".to_owned(),

@@ -89,11 +89,8 @@ pub(crate) fn set_contract(contract: &mut Contract, parts: &Parts) -> Result<(),
                 all.shift_remove(name);
             }
         } else if CONTRACT_PARTS.contains(&part.as_str()) {
-            let kept = all.insert(part.clone(), value.clone());
-            if let Err(error) = serde_json::from_value::<Contract>(Value::Object(all.clone())) {
-                restore(&mut all, part, kept);
-                return Err((part.clone(), error.to_string()));
-            }
+            all.insert(part.clone(), value.clone());
+            serde_json::from_value::<Contract>(Value::Object(all.clone())).map_err(|error| (part.clone(), error.to_string()))?;
         } else {
             return Err((part.clone(), "contracts have no such property".to_owned()));
         }
@@ -143,13 +140,6 @@ pub(crate) fn set_field(field: &mut Field, parts: &Parts) -> Result<(), (String,
 
 fn names(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
-}
-
-fn restore(all: &mut Parts, part: &str, kept: Option<Value>) {
-    match kept {
-        Some(value) => all.insert(part.to_owned(), value),
-        None => all.shift_remove(part),
-    };
 }
 
 fn object(value: Result<Value, serde_json::Error>) -> Parts {

@@ -3,11 +3,7 @@
 
 /// Converts a pattern from ECMA-262. Returns `None` if it is invalid or not supported, like look-around and backreferences.
 pub(crate) fn from_ecma(pattern: &str) -> Option<String> {
-    let (body, exact) = match whole(pattern) {
-        Some(body) => (body.to_owned(), true),
-        None => (pattern.to_owned(), false),
-    };
-    let body = if exact { body } else { format!(r"[\s\S]*?(?:{pattern})[\s\S]*") };
+    let body = whole(pattern).map_or_else(|| format!(r"[\s\S]*?(?:{pattern})[\s\S]*"), str::to_owned);
     let ours = ascii_classes(&body);
     // The engine compiles the pattern in the same way.
     runi_model::pattern::compile(&ours).is_ok().then_some(ours)

@@ -19,6 +19,33 @@ impl Bound {
     fn new(value: impl Into<BigDecimal>, exclusive: bool) -> Self {
         Self { value: value.into(), exclusive, is_local: false }
     }
+
+    fn parse(text: &str, ty: &DataType, exclusive: bool, step: i128) -> Option<Self> {
+        match ty {
+            _ if ty.is_numeric() => {
+                let value = parse_number(text)?;
+                let scale = match ty {
+                    DataType::Decimal { scale, .. } => i64::from(*scale),
+                    _ if ty.is_integer() => 0,
+                    _ => return Some(Self::new(value, exclusive)),
+                };
+                // The first value of the type that the bound allows.
+                let rounded = value.with_scale_round(scale, if step > 0 { RoundingMode::Ceiling } else { RoundingMode::Floor });
+                let is_excluded = exclusive && rounded == value;
+                Some(Self::new(if is_excluded { rounded + smallest_step(scale) * BigDecimal::from(step) } else { rounded }, false))
+            }
+            DataType::Date => {
+                let day = day_number(text.parse().ok()?);
+                Some(Self::new(if exclusive { day + step } else { day }, false))
+            }
+            DataType::Time => Some(Self::new(time_of_day(text)?, exclusive)),
+            DataType::Timestamp { zone, .. } => {
+                let is_local = zone.as_deref().is_some_and(|zone| zone != "UTC") && !has_offset(text);
+                Some(Self { is_local, ..Self::new(utc_nanoseconds(text)?, exclusive) })
+            }
+            _ => None,
+        }
+    }
 }
 
 /// The bounds of a range. `None` means unbounded.
@@ -105,35 +132,6 @@ fn moved(old: Option<&Bound>, new: Option<&Bound>, tighter: Ordering) -> Option<
     }
 }
 
-impl Bound {
-    fn parse(text: &str, ty: &DataType, exclusive: bool, step: i128) -> Option<Self> {
-        match ty {
-            _ if ty.is_numeric() => {
-                let value = parse_number(text)?;
-                let scale = match ty {
-                    DataType::Decimal { scale, .. } => i64::from(*scale),
-                    _ if ty.is_integer() => 0,
-                    _ => return Some(Self::new(value, exclusive)),
-                };
-                // The first value of the type that the bound allows.
-                let rounded = value.with_scale_round(scale, if step > 0 { RoundingMode::Ceiling } else { RoundingMode::Floor });
-                let is_excluded = exclusive && rounded == value;
-                Some(Self::new(if is_excluded { rounded + smallest_step(scale) * BigDecimal::from(step) } else { rounded }, false))
-            }
-            DataType::Date => {
-                let day = day_number(text.parse().ok()?);
-                Some(Self::new(if exclusive { day + step } else { day }, false))
-            }
-            DataType::Time => Some(Self::new(time_of_day(text)?, exclusive)),
-            DataType::Timestamp { zone, .. } => {
-                let is_local = zone.as_deref().is_some_and(|zone| zone != "UTC") && !has_offset(text);
-                Some(Self { is_local, ..Self::new(utc_nanoseconds(text)?, exclusive) })
-            }
-            _ => None,
-        }
-    }
-}
-
 /// Compares two numeric literals. `None` if one of them is not a number.
 pub(crate) fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {
     Some(parse_number(a)?.cmp(&parse_number(b)?))
@@ -151,13 +149,10 @@ fn parse_number(text: &str) -> Option<BigDecimal> {
     text.parse().ok()
 }
 
-/// Days since the first day of the year 0, in the proleptic Gregorian calendar.
+/// Days since the first of March of the year 0.
 fn day_number(date: Date) -> i128 {
-    let (year, month, day) = (i128::from(date.year), i128::from(date.month), i128::from(date.day));
-    // The year starts in March here, so that the leap day is its last day.
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    365 * year + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + (153 * month + 2) / 5 + day - 1
+    const DAYS_TO_1970: i128 = 719_468;
+    i128::from(date.to_unix() / 86_400) + DAYS_TO_1970
 }
 
 const SECOND: i128 = 1_000_000_000;

@@ -19,7 +19,7 @@ mod types;
 
 pub(super) use bounds::compare_numbers;
 pub(super) use governance::compare_masks;
-pub(super) use tags::{ModeChange, compare_modes, describe_accept};
+pub(super) use tags::{compare_modes, describe_accept};
 pub(super) use type_text::find_nested_field;
 
 use super::change::{Change, FileSpan, Item};

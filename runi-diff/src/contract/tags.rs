@@ -2,10 +2,10 @@
 
 use super::fields::{deprecation, description_change};
 use super::{Comparison, governance, policies};
+use crate::change::{Change, Item};
 use crate::text::tag_key;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
-use runi_model::compatibility::{Rule, Verdict};
 use runi_model::contract::{Accept, Compatibility, CompatibilityMode, Freshness, History, OnFail, Owner};
 use runi_model::scalar::{Date, Duration};
 
@@ -53,20 +53,12 @@ fn owner(cx: &mut Comparison<'_>) {
 }
 
 fn compatibility(cx: &mut Comparison<'_>) {
-    let Some(change) = compare_modes(&cx.old.contract.compatibility, &cx.new.contract.compatibility) else { return };
+    let Some(change) = compare_modes(&cx.old.contract.compatibility, &cx.new.contract.compatibility, &cx.item) else { return };
     cx.report(change.rule, "", change.message).at_tag("@compatibility").verdicts(change.consumer, change.producer);
 }
 
-/// A changed `@compatibility`, or a changed default for it.
-pub(crate) struct ModeChange {
-    pub(crate) rule: &'static Rule,
-    pub(crate) message: String,
-    pub(crate) consumer: Verdict,
-    pub(crate) producer: Verdict,
-}
-
-/// Compares two `@compatibility` settings.
-pub(crate) fn compare_modes(old: &Compatibility, new: &Compatibility) -> Option<ModeChange> {
+/// Compares two `@compatibility` settings, or two defaults for it.
+pub(crate) fn compare_modes(old: &Compatibility, new: &Compatibility, item: &Item) -> Option<Change> {
     if old == new {
         return None;
     }
@@ -91,7 +83,7 @@ pub(crate) fn compare_modes(old: &Compatibility, new: &Compatibility) -> Option<
         (false, false) => (&rules::X003, Compatible, Compatible),
     };
     let message = format!("compatibility is now {}, was {}", written(new), written(old));
-    Some(ModeChange { rule, message, consumer, producer })
+    Some(Change { consumer, producer, ..Change::new(rule, item, "", message) })
 }
 
 fn freshness(cx: &mut Comparison<'_>) {
@@ -118,8 +110,7 @@ fn retention(cx: &mut Comparison<'_>) {
         return;
     }
     let written = |retention: Option<Duration>| retention.map_or_else(|| "unlimited".to_owned(), |retention| retention.to_string());
-    let is_shorter = new.is_some_and(|new| old.is_none_or(|old| new < old));
-    let rule = if is_shorter { &rules::L002 } else { &rules::L003 };
+    let rule = if is_sooner(new, old) { &rules::L002 } else { &rules::L003 };
     cx.report(rule, "", format!("retention is now {}, was {}", written(new), written(old))).at_tag("@retention");
 }
 
@@ -185,7 +176,7 @@ fn new_aliases(cx: &mut Comparison<'_>) {
 }
 
 /// Whether a period now ends sooner. `None` means that it has no end.
-pub(super) fn is_sooner(new: Option<Date>, old: Option<Date>) -> bool {
+pub(super) fn is_sooner<T: PartialOrd>(new: Option<T>, old: Option<T>) -> bool {
     new.is_some_and(|new| old.is_none_or(|old| new < old))
 }
 

@@ -178,9 +178,7 @@ fn action(cx: &mut Comparison<'_>, part: &str, old: &DoBlock, new: &DoBlock, con
         (Action::Query(old), Action::Query(new)) => changed_columns(cx.engine, &old.text, &new.text, views, &context.bindings, &cx.renamed),
         _ => Vec::new(),
     };
-    if let Some(change) = cx.report(rule, part, message, Some(old.range), Some(new.range)) {
-        change.columns = columns;
-    }
+    cx.report(rule, part, message, Some(old.range), Some(new.range)).columns = columns;
 }
 
 /// Describes the first to the last difference between two queries.
@@ -234,9 +232,7 @@ fn assignments(cx: &mut Comparison<'_>, part: &str, old: &[Assignment], new: &[A
         if affects_rows { Vec::new() } else { vec![target.to_owned()] }
     };
     let mut report = |rule, target: &str, message, old: Option<&Assignment>, new: Option<&Assignment>| {
-        if let Some(change) = cx.report(rule, part, message, old.and_then(range), new.and_then(range)) {
-            change.columns = columns(target, old, new);
-        }
+        cx.report(rule, part, message, old.and_then(range), new.and_then(range)).columns = columns(target, old, new);
     };
     for (target, assignment) in &old {
         let before = shorten(&assignment.1.text);

@@ -5,7 +5,7 @@
 //! follow from other parts. A field that is new in the pipeline therefore counts from the start.
 
 use super::body::{self, BodyContext};
-use super::matching::{earlier_nodes, earlier_sinks};
+use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
 use super::sql::{SqlContext, Views, relate};
 use super::{Comparison, column_order, new_columns, shorten};
 use crate::change::Item;
@@ -201,16 +201,6 @@ impl<'a> Pipelines<'a> {
         let context = SqlContext { before: schema(self.old, old.input), after: schema(self.new, new.input), ..SqlContext::default() };
         self.old_id(new.input) == Some(old.input) && relate(self.engine, &old.condition.sql, &new.condition.sql, &context) == Relation::Same
     }
-}
-
-/// Whether two lists have the same items, in any order.
-fn has_same_items<T>(old: &[T], new: &[T], is_same: impl Fn(&T, &T) -> bool) -> bool {
-    let mut unmatched: Vec<&T> = old.iter().collect();
-    let are_known = new.iter().all(|item| {
-        let found = unmatched.iter().position(|old| is_same(old, item));
-        found.map(|at| unmatched.remove(at)).is_some()
-    });
-    are_known && unmatched.is_empty()
 }
 
 fn inputs(node: &Node) -> BTreeSet<NodeId> {

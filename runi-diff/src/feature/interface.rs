@@ -130,9 +130,8 @@ fn parameter(cx: &mut Comparison<'_>, old: &Param, new: &Param) {
         }
         (Some(default), None) => {
             let message = format!("the parameter `{name}` no longer has the default `{default}`");
-            if let Some(change) = cx.report(&I007, name, message, before, after) {
-                (change.consumer, change.producer) = (Verdict::Compatible, Verdict::Breaking);
-            }
+            let change = cx.report(&I007, name, message, before, after);
+            (change.consumer, change.producer) = (Verdict::Compatible, Verdict::Breaking);
         }
         (None, Some(default)) => {
             cx.report(&I003, name, format!("the parameter `{name}` now has the default `{default}`"), before, after);

@@ -1,4 +1,4 @@
-//! Matches the nodes and the sinks of two versions of a pipeline, which may have other names.
+//! Matches the nodes and the sinks of two versions of a pipeline, which may have other names, and the items of two lists.
 
 use runi_model::ir::{Node, NodeId, Pipeline, SinkNode};
 use std::mem::discriminant;
@@ -9,7 +9,7 @@ pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId
     let earlier = new.nodes.iter().map(|node| {
         let same_name = old.nodes.iter().find(|other| other.name == node.name);
         let is_same_kind = |other: &&Node| discriminant(&other.kind) == discriminant(&node.kind);
-        same_name.or_else(|| unmatched.iter().position(is_same_kind).map(|at| unmatched.remove(at))).map(|earlier| earlier.id)
+        same_name.or_else(|| take_first(&mut unmatched, is_same_kind)).map(|earlier| earlier.id)
     });
     earlier.collect()
 }
@@ -25,8 +25,19 @@ pub(crate) fn earlier_sinks<'p>(old: &'p Pipeline, new: &Pipeline) -> Vec<Option
     ];
     for is_same in rules {
         for (sink, found) in new.sinks.iter().zip(&mut earlier).filter(|(_, found)| found.is_none()) {
-            *found = unmatched.iter().position(|old| is_same(old, sink)).map(|at| unmatched.remove(at));
+            *found = take_first(&mut unmatched, |old| is_same(old, sink));
         }
     }
     earlier
+}
+
+/// Removes the first item that matches, so that it is matched only once.
+pub(super) fn take_first<T>(items: &mut Vec<T>, matches: impl FnMut(&T) -> bool) -> Option<T> {
+    items.iter().position(matches).map(|at| items.remove(at))
+}
+
+/// Whether two lists have the same items, in any order.
+pub(super) fn has_same_items<T>(one: &[T], other: &[T], is_same: impl Fn(&T, &T) -> bool) -> bool {
+    let mut unmatched: Vec<&T> = one.iter().collect();
+    other.iter().all(|item| take_first(&mut unmatched, |known| is_same(known, item)).is_some()) && unmatched.is_empty()
 }

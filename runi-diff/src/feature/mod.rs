@@ -107,13 +107,12 @@ impl<'a> Comparison<'a> {
         message: String,
         before: Option<TextRange>,
         after: Option<TextRange>,
-    ) -> Option<&mut Change> {
+    ) -> &mut Change {
         let [old_path, new_path] = self.paths;
         let mut change = Change::new(rule, &self.item, part, message);
         change.before = before.map(|range| FileSpan { path: old_path.to_owned(), range });
         change.after = after.map(|range| FileSpan { path: new_path.to_owned(), range });
-        self.changes.push(change);
-        self.changes.last_mut()
+        self.changes.push_mut(change)
     }
 
     /// The new name of a view of the old version.

@@ -142,9 +142,7 @@ fn weaker_masks(
         }
         let labels = labels.into_iter().collect::<Vec<_>>().join(", ");
         let message = format!("`{name}` ({labels}) is {} in the sink `{sink}`, was {}", describe_mask(after), describe_mask(before));
-        if let Some(change) = cx.report(&M001, &format!("{sink}.{name}"), message, Some(old_range), Some(range)) {
-            change.columns = vec![name.clone()];
-        }
+        cx.report(&M001, &format!("{sink}.{name}"), message, Some(old_range), Some(range)).columns = vec![name.clone()];
     }
 }
 
@@ -269,9 +267,8 @@ fn herd(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let has_other_key = matches!(cx.plans, [Some(before), Some(after)] if has_other_key(before, after));
     let ending = if has_other_key { "; this changes the key of its masks" } else { "" };
     let message = format!("the herd is now {}, was {}{ending}", code_or_unset(after), code_or_unset(before));
-    if let Some(change) = cx.report(&M006, "", message, range(old), range(new))
-        && has_other_key
-    {
+    let change = cx.report(&M006, "", message, range(old), range(new));
+    if has_other_key {
         change.consumer = Verdict::Breaking;
     }
 }

@@ -2,6 +2,7 @@
 
 use super::arguments::{changed_arguments, named_arguments, options};
 use super::body::{self, BodyContext, CHECKS, Condition};
+use super::matching::take_first;
 use super::sql::{SqlContext, Views};
 use super::{Comparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
@@ -53,8 +54,8 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let mut unmatched = Vec::new();
     let mut pairs = Vec::new();
     for source in &old.sources {
-        match added.iter().position(|other| other.view() == source.view()) {
-            Some(at) => pairs.push((source, added.remove(at))),
+        match take_first(&mut added, |other| other.view() == source.view()) {
+            Some(other) => pairs.push((source, other)),
             None => unmatched.push(source),
         }
     }
@@ -62,9 +63,8 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
         // A source with another name that reads the same data was renamed.
         let data = |source: &Source| ["path", "table", "topic", "contract"].map(|name| source.args.text(name).map(str::to_owned));
         let (name, range) = (source.view(), Some(source.range));
-        match added.iter().position(|other| data(other) == data(source)) {
-            Some(at) => {
-                let renamed = added.remove(at);
+        match take_first(&mut added, |other| data(other) == data(source)) {
+            Some(renamed) => {
                 let new_name = renamed.view();
                 cx.report(&W018, &new_name, format!("the source `{name}` was renamed to `{new_name}`"), range, Some(renamed.range));
                 cx.renamed.insert(name, new_name);
@@ -193,15 +193,14 @@ fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     let mut removed: Vec<IndexedStep<'_>> = Vec::new();
     let mut pairs: Vec<StepPair<'_>> = Vec::new();
     for (at, step) in old.steps.iter().enumerate() {
-        match added.iter().position(|(_, other)| other.view() == step.view()) {
-            Some(found) => pairs.push(((at, step), added.remove(found))),
+        match take_first(&mut added, |(_, other)| other.view() == step.view()) {
+            Some(other) => pairs.push(((at, step), other)),
             None => removed.push((at, step)),
         }
     }
     // A removed and an added step with the same body are one renamed step.
     removed.retain(|(at, step)| {
-        let Some(found) = added.iter().position(|(_, other)| differs_only_in_name(step, other)) else { return true };
-        let (new_at, renamed) = added.remove(found);
+        let Some((new_at, renamed)) = take_first(&mut added, |(_, other)| differs_only_in_name(step, other)) else { return true };
         report_rename(cx, step, renamed);
         cx.renamed.insert(step.view().to_owned(), renamed.view().to_owned());
         pairs.push(((*at, *step), (new_at, renamed)));
@@ -210,11 +209,10 @@ fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     // One at the same place that does the same kind of thing to the same columns was renamed and changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
-        let Some(found) = added.iter().position(|new_step| is_changed_version(cx, &pairs, *old_step, *new_step)) else { return true };
-        let pair = (*old_step, added.remove(found));
-        cx.renamed.insert(pair.0.1.view().to_owned(), pair.1.1.view().to_owned());
-        changed.push(pair.1.1.view());
-        pairs.push(pair);
+        let Some(new_step) = take_first(&mut added, |other| is_changed_version(cx, &pairs, *old_step, *other)) else { return true };
+        cx.renamed.insert(old_step.1.view().to_owned(), new_step.1.view().to_owned());
+        changed.push(new_step.1.view());
+        pairs.push((*old_step, new_step));
         false
     });
     for (_, step) in removed {

@@ -191,9 +191,8 @@ fn contract(cx: &mut Comparison<'_>, old: &Sink, new: &Sink) {
     }
     let name = new.base_name();
     let message = format!("the contract of the sink `{name}` is now {}, was {}", code_or_unset(after), code_or_unset(before));
-    if let Some(change) = cx.report(&R006, &name, message, Some(old.range), Some(new.range))
-        && before.is_none()
-    {
+    let change = cx.report(&R006, &name, message, Some(old.range), Some(new.range));
+    if before.is_none() {
         change.consumer = Verdict::Review;
     }
 }

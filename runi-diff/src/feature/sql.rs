@@ -3,6 +3,7 @@
 //! Texts with the same tokens are equivalent. Others are if the engine gives both the same canonical form, with the schema of each
 //! version. If no schema is known, only differences in layout, comments and keyword case are ignored.
 
+use super::matching::has_same_items;
 use runi_lang::ast::Action;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Binding, Bindings, Relation, SqlEngine, common_relation, same_tokens, token_form};
@@ -91,12 +92,7 @@ pub(super) fn has_renamed_view(sql: &str, renamed: &BTreeMap<String, String>) ->
 /// How a new list of conditions relates to an old one. Rows that do not fulfil a condition do not reach the next one, so the order matters if
 /// a condition can fail. Joining them with `and` is equivalent only if none of them can fail.
 pub(super) fn relate_all(engine: &dyn SqlEngine, old: &[String], new: &[String], context: &SqlContext) -> Relation {
-    let mut unmatched: Vec<&String> = new.iter().collect();
-    let all_matched = old.iter().all(|text| {
-        let found = unmatched.iter().position(|other| relate(engine, text, other, context) == Relation::Same);
-        found.map(|at| unmatched.remove(at)).is_some()
-    });
-    if all_matched && unmatched.is_empty() {
+    if has_same_items(new, old, |new, old| relate(engine, old, new, context) == Relation::Same) {
         let in_order = || old.iter().zip(new).all(|(old, new)| relate(engine, old, new, context) == Relation::Same);
         return if in_order() || none_can_fail(engine, old, new, context) { Relation::Same } else { Relation::Reordered };
     }

@@ -1,6 +1,7 @@
 //! Compares thresholds, assertions, alerts, goldens, synthetic rows and examples of a scenario.
 
 use super::arguments::{changed_arguments, named_arguments};
+use super::matching::take_first;
 use super::{Comparison, golden_mode, shorten};
 use runi_lang::ast::{Examples, Golden, Scenario, Synthetic, Table, TitledSql};
 use runi_model::compatibility::rules::{V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025};
@@ -83,19 +84,15 @@ fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     let mut unmatched = Vec::new();
     for assertion in old {
         let form = renamed_form(&assertion.sql.text);
-        match added.iter().position(|other| token_form(&other.sql.text) == form) {
-            Some(at) => {
-                added.remove(at);
-            }
-            None => unmatched.push(assertion),
+        if take_first(&mut added, |other| token_form(&other.sql.text) == form).is_none() {
+            unmatched.push(assertion);
         }
     }
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());
     for assertion in unmatched {
         let (text, range) = (shorten(&assertion.sql.text), Some(assertion.sql.range));
-        match added.iter().position(|other| title(other).is_some() && title(other) == title(assertion)) {
-            Some(at) => {
-                let changed = added.remove(at);
+        match take_first(&mut added, |other| title(other).is_some() && title(other) == title(assertion)) {
+            Some(changed) => {
                 let message = format!("the assertion is now `{}`, was `{text}`", shorten(&changed.sql.text));
                 cx.report(&V013, "", message, range, Some(changed.sql.range));
             }
@@ -128,19 +125,15 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
     let mut added: Vec<&Golden> = new.iter().collect();
     let mut unmatched = Vec::new();
     for golden in old {
-        match added.iter().position(|other| golden_mode::arguments(other) == golden_mode::arguments(golden)) {
-            Some(at) => {
-                added.remove(at);
-            }
-            None => unmatched.push(golden),
+        if take_first(&mut added, |other| golden_mode::arguments(other) == golden_mode::arguments(golden)).is_none() {
+            unmatched.push(golden);
         }
     }
     for golden in unmatched {
         let sink = golden.args.text("sink");
-        let same_output = added.iter().position(|other| other.output.value == golden.output.value);
-        match same_output.or_else(|| added.iter().position(|other| sink.is_some() && other.args.text("sink") == sink)) {
-            Some(at) => {
-                let changed = added.remove(at);
+        let same_output = take_first(&mut added, |other| other.output.value == golden.output.value);
+        match same_output.or_else(|| take_first(&mut added, |other| sink.is_some() && other.args.text("sink") == sink)) {
+            Some(changed) => {
                 let (before, after) = (golden_mode::arguments(golden), golden_mode::arguments(changed));
                 let verb = if golden_mode::is_weaker(&before, &after) { "became weaker" } else { "changed" };
                 let message = format!("the golden `{}` {verb}: {}", changed.output.value, changed_arguments(&before, &after));

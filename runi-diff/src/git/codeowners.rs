@@ -118,9 +118,9 @@ impl GitTree {
         for path in PATHS {
             let Some(TreeEntry::File(id)) = self.find_in_repository(path)? else { continue };
             let Some(text) = self.read_blob(id, MAX_SIZE)? else { continue };
-            return Ok(CodeOwners::parse(&String::from_utf8_lossy(&text), self.prefix()));
+            return Ok(CodeOwners::parse(&String::from_utf8_lossy(&text), &self.snapshot.prefix));
         }
-        Ok(CodeOwners { prefix: self.prefix().to_owned(), rules: Vec::new() })
+        Ok(CodeOwners { prefix: self.snapshot.prefix.clone(), rules: Vec::new() })
     }
 }
 

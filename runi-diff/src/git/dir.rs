@@ -8,11 +8,12 @@ use ignore::gitignore::Gitignore;
 use runi_lang::workspace::directory::exclude_rules;
 use runi_lang::workspace::files::MAX_DEPTH;
 use runi_lang::workspace::ignored;
+use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The maximum number of entries per walk, because a few small objects can describe a tree with billions of files.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
@@ -148,11 +149,11 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     }
 
     fn get(cache: &Mutex<Self>, key: &K) -> Option<V> {
-        cache.lock().unwrap_or_else(PoisonError::into_inner).values.get(key).cloned()
+        lock(cache).values.get(key).cloned()
     }
 
     fn insert(cache: &Mutex<Self>, key: K, value: V, size: usize) {
-        let cache = &mut *cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = &mut *lock(cache);
         if cache.size > cache.max_size {
             cache.values.clear();
             cache.size = 0;

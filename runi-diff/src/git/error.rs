@@ -50,8 +50,6 @@ pub enum GitError {
     },
     #[error("this repository has no default branch to compare with")]
     NoDefaultBranch {
-        /// The names that were tried.
-        tried: Vec<String>,
         /// The remote that may have the default branch.
         remote: Option<String>,
     },
@@ -140,11 +138,11 @@ impl GitError {
             Self::NotACommit { .. } => "name a commit, a branch or a tag".to_owned(),
             Self::MissingHistory { .. } => SHALLOW_CLONE_HELP.to_owned(),
             Self::UnrelatedHistories { .. } => "name the commit to compare with".to_owned(),
-            Self::NoDefaultBranch { remote: Some(remote), .. } => format!(
+            Self::NoDefaultBranch { remote: Some(remote) } => format!(
                 "run `git fetch {remote} main:refs/remotes/{remote}/main`, or name the branch to compare with; \
                  `git remote set-head {remote} --auto` sets the default branch"
             ),
-            Self::NoDefaultBranch { remote: None, .. } => "name the branch to compare with".to_owned(),
+            Self::NoDefaultBranch { remote: None } => "name the branch to compare with".to_owned(),
             Self::Unmerged { .. } => "resolve the conflicts and run `git add`, or run `git merge --abort`".to_owned(),
             Self::MissingObject { is_partial_clone: true, .. } => {
                 "this is a partial clone: run `git fetch --refetch --no-filter`, or clone without `--filter`".to_owned()

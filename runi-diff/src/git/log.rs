@@ -9,8 +9,8 @@ use super::walk::{Snapshot, Walk};
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::manifest;
 use rustc_hash::{FxHashMap, FxHashSet};
-use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ pub struct Log {
     repository: Repository,
     dirs: DirReader,
     subject: Subject,
-    queue: BinaryHeap<QueuedCommit>,
+    /// The last commit is the next one: the newest, and among those of the same second, the one queued first.
+    queue: BTreeMap<(i64, Reverse<usize>), Commit>,
     /// All commits that were ever in the queue.
     queued: FxHashSet<Oid>,
     /// The entries at the subject's paths, by tree.
@@ -68,33 +69,6 @@ enum PathState {
     Other,
 }
 
-#[derive(Debug)]
-struct QueuedCommit {
-    commit: Commit,
-    /// Among commits of the same second, the one queued first comes first.
-    order: usize,
-}
-
-impl Ord for QueuedCommit {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.commit.seconds.cmp(&other.commit.seconds).then_with(|| other.order.cmp(&self.order))
-    }
-}
-
-impl PartialOrd for QueuedCommit {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for QueuedCommit {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for QueuedCommit {}
-
 impl Repository {
     /// The history of a subject, starting at `from`.
     ///
@@ -111,7 +85,7 @@ impl Repository {
             repository: self.clone(),
             dirs: DirReader::new(Arc::clone(&self.odb)),
             subject,
-            queue: BinaryHeap::new(),
+            queue: BTreeMap::new(),
             queued: FxHashSet::default(),
             states: FxHashMap::default(),
             shallow_boundaries: shallow_boundaries.iter().flat_map(|ids| ids.iter().copied().map(Oid)).collect(),
@@ -126,7 +100,7 @@ impl Repository {
 impl Log {
     fn push(&mut self, commit: Commit) {
         if self.queued.insert(commit.id) {
-            self.queue.push(QueuedCommit { order: self.queued.len(), commit });
+            self.queue.insert((commit.seconds, Reverse(self.queued.len())), commit);
         }
     }
 
@@ -262,7 +236,7 @@ impl Iterator for Log {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let QueuedCommit { commit, .. } = self.queue.pop()?;
+            let (_, commit) = self.queue.pop_last()?;
             match self.step_with_prefetch(commit) {
                 Ok(None) => {}
                 Ok(Some(entry)) => return Some(Ok(entry)),

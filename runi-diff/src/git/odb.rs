@@ -3,11 +3,11 @@
 use super::error::GitError;
 use gix::objs::Kind;
 use gix::odb::pack::cache::DecodeEntry;
+use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::fmt;
-use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The maximum size of a tree, a commit or the index, in bytes. A directory of a million files is smaller.
 pub(super) const MAX_OBJECT_SIZE: u64 = 256 * 1024 * 1024;
@@ -72,16 +72,6 @@ impl fmt::Display for Oid {
     }
 }
 
-impl FromStr for Oid {
-    type Err = GitError;
-
-    /// Parses a full SHA-1 or SHA-256 id.
-    fn from_str(text: &str) -> Result<Self, GitError> {
-        let unknown = |_| GitError::UnknownRevision { revision: text.to_owned(), similar: Vec::new(), is_shallow: false };
-        gix::ObjectId::from_hex(text.as_bytes()).map(Self).map_err(unknown)
-    }
-}
-
 /// The object database of one repository. Its handles cannot be shared between threads, so there is a pool of them.
 pub(super) struct Odb {
     shared: gix::ThreadSafeRepository,
@@ -102,10 +92,10 @@ impl Odb {
 
     /// Calls `read` with a handle from the pool. There are never more handles than concurrent callers.
     pub(super) fn with<T>(&self, read: impl FnOnce(&gix::Repository) -> T) -> T {
-        let idle = self.idle_handles.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = lock(&self.idle_handles).pop();
         let handle = idle.unwrap_or_else(|| self.new_handle());
         let result = read(&handle);
-        self.idle_handles.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
+        lock(&self.idle_handles).push(handle);
         result
     }
 

@@ -151,8 +151,7 @@ impl Repository {
                     return Ok(branch);
                 }
             }
-            let tried = wanted.iter().map(|name| name.trim_start_matches("refs/remotes/").trim_start_matches("refs/heads/").to_owned());
-            Err(GitError::NoDefaultBranch { tried: tried.collect(), remote: remote.or(remotes.first()).cloned() })
+            Err(GitError::NoDefaultBranch { remote: remote.or(remotes.first()).cloned() })
         })
     }
 }

@@ -57,30 +57,15 @@ impl Ord for TagVersion {
     /// By package, then by semantic versioning: a pre-release comes before its release, and its numeric identifiers are compared as
     /// numbers.
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_identifier = || {
-            let (mut own, mut others) = (self.pre_release.split('.'), other.pre_release.split('.'));
-            loop {
-                let order = match (own.next(), others.next()) {
-                    (None, None) => return Ordering::Equal,
-                    (None, Some(_)) => return Ordering::Less,
-                    (Some(_), None) => return Ordering::Greater,
-                    (Some(a), Some(b)) => match (a.parse::<u64>(), b.parse::<u64>()) {
-                        (Ok(a), Ok(b)) => a.cmp(&b),
-                        (Ok(_), Err(_)) => Ordering::Less,
-                        (Err(_), Ok(_)) => Ordering::Greater,
-                        (Err(_), Err(_)) => a.cmp(b),
-                    },
-                };
-                if order.is_ne() {
-                    return order;
-                }
-            }
-        };
+        /// A number is `Ok`, so it comes before every word.
+        fn identifiers(pre_release: &str) -> impl Iterator<Item = Result<u64, &str>> {
+            pre_release.split('.').map(|part| part.parse::<u64>().map_err(|_| part))
+        }
         self.package
             .cmp(&other.package)
             .then_with(|| self.version.cmp(&other.version))
             .then_with(|| self.pre_release.is_empty().cmp(&other.pre_release.is_empty()))
-            .then_with(by_identifier)
+            .then_with(|| identifiers(&self.pre_release).cmp(identifiers(&other.pre_release)))
     }
 }
 
@@ -107,12 +92,7 @@ impl Repository {
                     tags.push(Tag { name, commit: Oid(id.detach()), version });
                 }
             }
-            tags.sort_by(|a, b| match (&a.version, &b.version) {
-                (Some(a_version), Some(b_version)) => a_version.cmp(b_version).then_with(|| a.name.cmp(&b.name)),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (None, None) => a.name.cmp(&b.name),
-            });
+            tags.sort_by(|a, b| (a.version.is_none(), &a.version, &a.name).cmp(&(b.version.is_none(), &b.version, &b.name)));
             Ok(tags)
         })
     }

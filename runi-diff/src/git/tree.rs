@@ -11,9 +11,10 @@ use rayon::prelude::*;
 use runi_lang::syntax::MAX_BYTES;
 use runi_lang::workspace::files::{Entry, FileTree, Role, Scope, Stat};
 use runi_model::diagnostic::Diagnostic;
+use runi_model::lock;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
 
@@ -23,8 +24,8 @@ const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
 /// never followed.
 #[derive(Debug)]
 pub struct GitTree {
-    dirs: Arc<DirReader>,
-    snapshot: Snapshot,
+    pub(super) dirs: Arc<DirReader>,
+    pub(super) snapshot: Snapshot,
     /// The entries that the last listing found but did not read.
     skipped: Mutex<Vec<SkippedEntry>>,
 }
@@ -60,7 +61,7 @@ impl GitTree {
     /// The entries that the last listing found but did not read, sorted by path.
     #[must_use]
     pub fn skipped(&self) -> Vec<SkippedEntry> {
-        self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.skipped).clone()
     }
 
     /// The entry at a path of the repository, not of the workspace.
@@ -76,23 +77,11 @@ impl GitTree {
         self.dirs.odb.bytes(id, Kind::Blob).map(Some)
     }
 
-    pub(super) fn prefix(&self) -> &str {
-        &self.snapshot.prefix
-    }
-
     /// Another workspace in the same commit or index. `directory` is relative to the repository's root.
     #[must_use]
     pub fn other_workspace(&self, directory: &str) -> Self {
         let snapshot = Snapshot { top: self.snapshot.top.clone(), prefix: directory.to_owned() };
         Self { dirs: Arc::clone(&self.dirs), snapshot, skipped: Mutex::default() }
-    }
-
-    pub(super) fn top(&self) -> Option<&DirRef> {
-        self.snapshot.top.as_ref()
-    }
-
-    pub(super) fn dirs(&self) -> &DirReader {
-        &self.dirs
     }
 
     /// The files of the workspace with their blobs, sorted by path.
@@ -103,7 +92,7 @@ impl GitTree {
             ControlFlow::Continue(())
         };
         let skipped = Walk::run(&self.dirs, [&Snapshot::EMPTY, &self.snapshot], [scope, scope], visit).map_err(io::Error::other)?;
-        *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = skipped;
+        *lock(&self.skipped) = skipped;
         found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
     }

@@ -14,6 +14,7 @@ use runi_lang::workspace::directory::{Directory, File, Listing};
 use runi_lang::workspace::files::{MAX_DEPTH, has_unsafe_characters};
 use runi_lang::workspace::ignored::IgnoreRules;
 use runi_lang::workspace::manifest;
+use runi_model::lock;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -32,7 +33,7 @@ impl GitTree {
     #[must_use]
     pub fn workspaces(&self) -> Workspaces {
         let mut found = Workspaces::default();
-        let Some(top) = self.top() else { return found };
+        let Some(top) = &self.snapshot.top else { return found };
         let mut open: Vec<(DirRef, String, Option<Arc<IgnoreRules>>)> = vec![(top.clone(), String::new(), None)];
         let mut entries = 0_usize;
         while let Some((dir, path, parent_rules)) = open.pop() {
@@ -69,8 +70,8 @@ impl GitTree {
         path: &str,
         parent_rules: Option<&Arc<IgnoreRules>>,
     ) -> Result<(Arc<IgnoreRules>, DirSummary), GitError> {
-        let rules = ignored::rules(parent_rules, self.dirs(), ignore_file_ids(self.dirs(), dir)?, path)?;
-        Ok((rules, self.dirs().summarize(dir, manifest::FILE)?))
+        let rules = ignored::rules(parent_rules, &self.dirs, ignore_file_ids(&self.dirs, dir)?, path)?;
+        Ok((rules, self.dirs.summarize(dir, manifest::FILE)?))
     }
 }
 
@@ -116,7 +117,7 @@ impl Search {
         }
         let is_manifest = |file: &&File| file.name == manifest::FILE && file.kind.is_file();
         if listing.files.iter().find(is_manifest).is_some_and(|file| !listing.is_ignored(file)) && !has_unsafe_characters(path) {
-            self.found.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned());
+            lock(&self.found).insert(path.to_owned());
         }
         listing.directories.par_iter().for_each(|(name, below)| self.directory(below, &join(path, name), depth + 1));
     }

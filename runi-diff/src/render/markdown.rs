@@ -68,8 +68,8 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
     let mut out = comment.header();
     let sections = [
         comment.failures(),
-        comment.errors(),
-        comment.problems(),
+        problem_list("Errors", &diff.errors),
+        problem_list("Not compared", &diff.problems),
         comment.with_help(&Decision::Denied, "Denied"),
         comment.with_help(&Decision::Warned, "To review"),
         comment.accepted(),
@@ -154,15 +154,6 @@ impl Comment<'_> {
             let _ = writeln!(body, "\nand {} more.", rest.len() - MAX_MORE_VERSIONS);
         }
         collapsed(&format!("More versions ({})", rest.len()), &body)
-    }
-
-    fn errors(&self) -> String {
-        problem_list("Errors", &self.diff.errors)
-    }
-
-    /// Files that could not be compared.
-    fn problems(&self) -> String {
-        problem_list("Not compared", &self.diff.problems)
     }
 
     /// The section for the findings with a decision, and what to do about them.

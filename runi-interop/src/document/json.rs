@@ -5,31 +5,12 @@ use crate::error::ImportError;
 use std::collections::HashSet;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
-    let mut parser = Parser { text: text.strip_prefix('\u{feff}').unwrap_or(text), pos: 0, line: 1, nodes: 0 };
-    parser.document().map_err(|problem| match problem {
-        Problem::Limit(message) => ImportError::too_large(format, message),
-        Problem::Syntax(message) => ImportError::unreadable(format, message, Some(parser.line)),
-    })
-}
-
-enum Problem {
-    Syntax(String),
-    Limit(String),
-}
-
-impl From<String> for Problem {
-    fn from(message: String) -> Self {
-        Self::Syntax(message)
-    }
-}
-
-impl From<&str> for Problem {
-    fn from(message: &str) -> Self {
-        Self::Syntax(message.to_owned())
-    }
+    let mut parser = Parser { format, text: text.strip_prefix('\u{feff}').unwrap_or(text), pos: 0, line: 1, nodes: 0 };
+    parser.document()
 }
 
 struct Parser<'t> {
+    format: &'static str,
     text: &'t str,
     pos: usize,
     line: u32,
@@ -37,6 +18,10 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
+    fn invalid(&self, message: impl Into<String>) -> ImportError {
+        ImportError::unreadable(self.format, message, Some(self.line))
+    }
+
     fn peek(&self) -> Option<u8> {
         self.text.as_bytes().get(self.pos).copied()
     }
@@ -56,27 +41,34 @@ impl<'t> Parser<'t> {
         self.unread().chars().next().map_or("the end of the file".to_owned(), |c| format!("`{}`", c.escape_debug()))
     }
 
-    fn expect(&mut self, byte: u8, wanted: &str) -> Result<(), Problem> {
+    fn expect(&mut self, byte: u8, wanted: &str) -> Result<(), ImportError> {
         if self.peek() != Some(byte) {
-            return Err(format!("expected {wanted}, found {}", self.found()).into());
+            return Err(self.invalid(format!("expected {wanted}, found {}", self.found())));
         }
         self.pos += 1;
         Ok(())
     }
 
-    fn document(&mut self) -> Result<Node, Problem> {
+    fn document(&mut self) -> Result<Node, ImportError> {
         let node = self.value(0)?;
         self.blanks();
-        if self.pos < self.text.len() { Err(format!("unexpected {} after the end of the document", self.found()).into()) } else { Ok(node) }
+        if self.pos < self.text.len() {
+            Err(self.invalid(format!("unexpected {} after the end of the document", self.found())))
+        } else {
+            Ok(node)
+        }
     }
 
-    fn value(&mut self, depth: usize) -> Result<Node, Problem> {
+    fn value(&mut self, depth: usize) -> Result<Node, ImportError> {
         self.nodes += 1;
         if depth >= MAX_DEPTH {
-            return Err(Problem::Limit(format!("line {}: values are nested more than {MAX_DEPTH} levels deep", self.line)));
+            return Err(ImportError::too_large(
+                self.format,
+                format!("line {}: values are nested more than {MAX_DEPTH} levels deep", self.line),
+            ));
         }
         if self.nodes > MAX_NODES {
-            return Err(Problem::Limit(format!("line {}: the document has more than {MAX_NODES} values", self.line)));
+            return Err(ImportError::too_large(self.format, format!("line {}: the document has more than {MAX_NODES} values", self.line)));
         }
         self.blanks();
         let line = self.line;
@@ -90,17 +82,17 @@ impl<'t> Parser<'t> {
         Ok(Node { line, kind })
     }
 
-    fn word(&mut self) -> Result<NodeKind, Problem> {
+    fn word(&mut self) -> Result<NodeKind, ImportError> {
         for (word, kind) in [("null", NodeKind::Null), ("true", NodeKind::Bool(true)), ("false", NodeKind::Bool(false))] {
             if self.unread().starts_with(word) {
                 self.pos += word.len();
                 return Ok(kind);
             }
         }
-        Err(format!("expected a value, found {}", self.found()).into())
+        Err(self.invalid(format!("expected a value, found {}", self.found())))
     }
 
-    fn object(&mut self, depth: usize) -> Result<NodeKind, Problem> {
+    fn object(&mut self, depth: usize) -> Result<NodeKind, ImportError> {
         self.pos += 1;
         let mut items = Vec::new();
         let mut seen = HashSet::new();
@@ -112,11 +104,11 @@ impl<'t> Parser<'t> {
         loop {
             self.blanks();
             if self.peek() != Some(b'"') {
-                return Err(format!("expected a key in double quotes, found {}", self.found()).into());
+                return Err(self.invalid(format!("expected a key in double quotes, found {}", self.found())));
             }
             let key = self.string()?;
             if !seen.insert(key.clone()) {
-                return Err(format!("duplicate key `{key}`").into());
+                return Err(self.invalid(format!("duplicate key `{key}`")));
             }
             self.blanks();
             self.expect(b':', "`:`")?;
@@ -130,7 +122,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<NodeKind, Problem> {
+    fn array(&mut self, depth: usize) -> Result<NodeKind, ImportError> {
         self.pos += 1;
         let mut items = Vec::new();
         self.blanks();
@@ -150,7 +142,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Finds the end of a string. `serde_json` resolves the escapes.
-    fn string(&mut self) -> Result<String, Problem> {
+    fn string(&mut self) -> Result<String, ImportError> {
         let bytes = self.text.as_bytes();
         let start = self.pos;
         let mut end = start + 1;
@@ -158,21 +150,21 @@ impl<'t> Parser<'t> {
             match bytes.get(end) {
                 Some(b'"') => break,
                 Some(b'\\') => end += 2,
-                Some(b'\n') | None => return Err("unterminated string".into()),
+                Some(b'\n') | None => return Err(self.invalid("unterminated string")),
                 Some(_) => end += 1,
             }
         }
-        let quoted = self.text.get(start..=end).ok_or("unterminated string")?;
+        let quoted = self.text.get(start..=end).ok_or_else(|| self.invalid("unterminated string"))?;
         self.pos = end + 1;
-        serde_json::from_str(quoted).map_err(|_| "invalid escape or control character in a string".into())
+        serde_json::from_str(quoted).map_err(|_| self.invalid("invalid escape or control character in a string"))
     }
 
-    fn number(&mut self) -> Result<NodeKind, Problem> {
+    fn number(&mut self) -> Result<NodeKind, ImportError> {
         let len = self.unread().bytes().take_while(|b| matches!(b, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')).count();
         let text = self.unread().get(..len).unwrap_or_default();
         // `serde_json` decides which numbers are valid.
         if serde_json::from_str::<serde_json::Number>(text).is_err() {
-            return Err(format!("`{text}` is not a valid JSON number").into());
+            return Err(self.invalid(format!("`{text}` is not a valid JSON number")));
         }
         self.pos += len;
         Ok(NodeKind::Number(text.to_owned()))

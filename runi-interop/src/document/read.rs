@@ -168,6 +168,11 @@ impl<'n> Object<'n> {
         }
     }
 
+    pub(crate) fn object(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<Object<'n>> {
+        let node = self.node(key)?;
+        reader.object(&self.path(key), node)
+    }
+
     pub(crate) fn objects(&mut self, reader: &mut DocumentReader, key: &'static str) -> Vec<Object<'n>> {
         self.list(reader, key).into_iter().filter_map(|(at, node)| reader.object(&at, node)).collect()
     }

@@ -20,8 +20,7 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
     if !schema.metadata().is_empty() {
         json["schema"]["metadata"] = metadata_json(schema.metadata());
     }
-    let text = serde_json::to_string_pretty(&json).unwrap_or_default();
-    ExportedText { text: text + "\n", losses: Vec::new() }
+    ExportedText::json(&json, Vec::new())
 }
 
 /// The Arrow schema of a contract. The metadata holds what Arrow's types cannot express.

@@ -17,8 +17,7 @@ use serde_json::{Map, Value, json};
 pub(super) fn export(contract: &Contract) -> ExportedText {
     let mut writer = AvroWriter::default();
     let schema = Value::Object(writer.contract(contract));
-    let text = serde_json::to_string_pretty(&schema).unwrap_or_default();
-    ExportedText { text: text + "\n", losses: writer.losses }
+    ExportedText::json(&schema, writer.losses)
 }
 
 /// The type that an import returns for the schema of `ty`, without `runi:*` attributes.

@@ -6,17 +6,15 @@
 use super::ExportedText;
 use crate::import::json_schema::{PREFIX, import_exported};
 use crate::parts::{self, Parts};
-use crate::{ExportError, Loss, pattern};
+use crate::{Loss, pattern};
 use runi_model::contract::{Contract, Field, OnFail, ValueRange};
 use runi_model::types::DataType;
 use serde_json::{Map, Value, json};
 
 const DRAFT: &str = "https://json-schema.org/draft/2020-12/schema";
 
-pub(super) fn export(contract: &Contract) -> Result<ExportedText, ExportError> {
-    let text = serde_json::to_string_pretty(&document(contract))
-        .map_err(|error| ExportError { format: "JSON Schema", message: format!("`{}` cannot be written: {error}", contract.name) })?;
-    Ok(ExportedText { text: text + "\n", losses: unchecked_parts(contract) })
+pub(super) fn export(contract: &Contract) -> ExportedText {
+    ExportedText::json(&document(contract), unchecked_parts(contract))
 }
 
 /// Reports the parts of the contract that validators do not check, although the document contains them.
@@ -90,19 +88,11 @@ fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions
 
 fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map<String, Value> {
     let mut schema = data_type(&field.ty, !is_required);
-    let mut set = |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
     if !field.description.is_empty() {
-        set("description", Some(json!(field.description)));
+        schema.insert("description".to_owned(), json!(field.description));
     }
-    if field.ty.is_textual() {
-        let count = |text: &Option<String>| text.as_ref().and_then(|text| text.parse::<u64>().ok()).map(Value::from);
-        if let Some(ValueRange { min, max, exclusive: false, .. }) = &field.rules.length {
-            set("minLength", count(min));
-            set("maxLength", count(max));
-        }
-        set("pattern", field.rules.matches.as_ref().and_then(|(ours, _)| pattern::to_ecma(ours)).map(Value::String));
-        set("format", field.rules.format.as_ref().map(|(format, _)| json!(format)));
-    }
+    schema.extend(text_keywords(field));
+    let mut set = |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
     if let Some(ValueRange { min, max, exclusive, .. }) = field.rules.range.as_ref().filter(|_| field.ty.is_numeric()) {
         let number =
             |text: &Option<String>| text.as_ref().and_then(|text| serde_json::from_str::<serde_json::Number>(text).ok()).map(Value::Number);
@@ -116,6 +106,22 @@ fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map
     }
     schema.extend(keywords(extensions.cloned().unwrap_or_default()));
     schema
+}
+
+/// The keywords for the length, the pattern and the format of a text. ODCS has the same ones.
+pub(super) fn text_keywords(field: &Field) -> Map<String, Value> {
+    let mut keywords = Map::new();
+    let mut set = |key: &str, value: Option<Value>| keywords.extend(value.map(|value| (key.to_owned(), value)));
+    if field.ty.is_textual() {
+        let count = |text: &Option<String>| text.as_ref().and_then(|text| text.parse::<u64>().ok()).map(Value::from);
+        if let Some(ValueRange { min, max, exclusive: false, .. }) = &field.rules.length {
+            set("minLength", count(min));
+            set("maxLength", count(max));
+        }
+        set("pattern", field.rules.matches.as_ref().and_then(|(ours, _)| pattern::to_ecma(ours)).map(Value::String));
+        set("format", field.rules.format.as_ref().map(|(format, _)| json!(format)));
+    }
+    keywords
 }
 
 /// The schema of a type. If it is nullable, its `type` includes `null`.

@@ -77,7 +77,7 @@ pub struct Exported {
 pub fn export(format: Format, contracts: &[Contract], options: &Options) -> Result<Exported, ExportError> {
     match format {
         Format::Odcs => file_per_contract(contracts, "odcs.yaml", odcs::export),
-        Format::JsonSchema => file_per_contract(contracts, "schema.json", json_schema::export),
+        Format::JsonSchema => file_per_contract(contracts, "schema.json", |contract| Ok(json_schema::export(contract))),
         Format::Avro => file_per_contract(contracts, "avsc", |contract| Ok(avro::export(contract))),
         Format::Arrow => file_per_contract(contracts, "arrow.json", |contract| Ok(arrow::export(contract))),
         Format::Markdown => file_per_contract(contracts, "md", |contract| Ok(markdown::export(contract))),
@@ -93,6 +93,12 @@ pub fn export(format: Format, contracts: &[Contract], options: &Options) -> Resu
 struct ExportedText {
     text: String,
     losses: Vec<Loss>,
+}
+
+impl ExportedText {
+    fn json(document: &serde_json::Value, losses: Vec<Loss>) -> Self {
+        Self { text: serde_json::to_string_pretty(document).unwrap_or_default() + "\n", losses }
+    }
 }
 
 /// Returns one file for all contracts.

@@ -5,10 +5,11 @@
 //! need.
 
 use super::ExportedText;
+use super::json_schema::text_keywords;
 use crate::ExportError;
-use crate::import::odcs::{PREFIX, import_exported, logical};
+use crate::import::odcs::{NUMBER_FORMATS, PREFIX, import_exported, logical};
 use crate::parts::{self, Parts};
-use crate::{pattern, text};
+use crate::text;
 use runi_model::contract::{Contract, Field, Freshness, OnFail, Reference, Rule, ValueRange};
 use runi_model::scalar::Duration;
 use runi_model::types::DataType;
@@ -154,18 +155,9 @@ fn add_nested_type(property: &mut Value, ty: &DataType) {
 }
 
 fn options(field: &Field) -> Map<String, Value> {
-    let mut options = Map::new();
+    let mut options = text_keywords(field);
     let mut set = |key: &str, value: Option<Value>| options.extend(value.map(|value| (key.to_owned(), value)));
     let number = |text: &String| serde_json::from_str::<serde_json::Number>(text).ok().map(Value::Number);
-    let count = |text: &String| text.parse::<u64>().ok().map(Value::from);
-    if field.ty.is_textual() {
-        if let Some(ValueRange { min, max, exclusive: false, .. }) = &field.rules.length {
-            set("minLength", min.as_ref().and_then(count));
-            set("maxLength", max.as_ref().and_then(count));
-        }
-        set("pattern", field.rules.matches.as_ref().and_then(|(ours, _)| pattern::to_ecma(ours)).map(Value::String));
-        set("format", field.rules.format.as_ref().map(|(format, _)| json!(format)));
-    }
     if let Some(ValueRange { min, max, exclusive, .. }) = &field.rules.range {
         let (low, high) = if *exclusive { ("exclusiveMinimum", "exclusiveMaximum") } else { ("minimum", "maximum") };
         let bound = |text: &Option<String>| match &field.ty {
@@ -176,29 +168,12 @@ fn options(field: &Field) -> Map<String, Value> {
         set(low, bound(min));
         set(high, bound(max));
     }
-    set("format", integer_format(&field.ty).map(|format| json!(format)));
+    set("format", NUMBER_FORMATS.into_iter().find(|(_, ty)| *ty == field.ty).map(|(format, _)| json!(format)));
     if let DataType::Timestamp { zone, .. } = &field.ty {
         set("timezone", Some(json!(zone.is_some())));
         set("defaultTimezone", zone.as_ref().filter(|zone| *zone != "UTC").map(|zone| json!(zone)));
     }
     options
-}
-
-/// The `format` that ODCS uses for the size of a number.
-fn integer_format(ty: &DataType) -> Option<&'static str> {
-    Some(match ty {
-        DataType::Int8 => "i8",
-        DataType::Int16 => "i16",
-        DataType::Int32 => "i32",
-        DataType::Int64 => "i64",
-        DataType::UInt8 => "u8",
-        DataType::UInt16 => "u16",
-        DataType::UInt32 => "u32",
-        DataType::UInt64 => "u64",
-        DataType::Float32 => "f32",
-        DataType::Float64 => "f64",
-        _ => return None,
-    })
 }
 
 /// A reference in the short notation `dataset.column`; `None` if its names do not fit the notation.

@@ -62,9 +62,9 @@ fn protocol_types(schema: Value) -> Value {
     Value::Array(types.iter().cloned().map(named).collect())
 }
 
-/// Imports one field of a record, without its `runi:*` attributes.
+/// Imports one field of a record that has no `runi:*` attributes yet.
 pub(crate) fn field_without_attributes(field: &Object) -> Option<Field> {
-    let mut reader = AvroReader { plain: true, ..AvroReader::default() };
+    let mut reader = AvroReader::default();
     reader.define(field.get("type")?, "");
     reader.field(field, "", "").ok().map(|(field, _)| field)
 }
@@ -96,8 +96,6 @@ struct AvroReader<'v> {
     open: Vec<String>,
     depth: usize,
     parts: usize,
-    /// Whether `runi:*` attributes are ignored.
-    plain: bool,
 }
 
 impl<'v> AvroReader<'v> {
@@ -131,7 +129,7 @@ impl<'v> AvroReader<'v> {
         let (full, space) = full_name(record, "").unwrap_or_default();
         let name = names::contract_name(&full);
         let mut contract = Contract::new(&name);
-        if !space.is_empty() && !self.plain {
+        if !space.is_empty() {
             self.add_loss(&full, format!("the namespace `{space}` is dropped"));
         }
         contract.doc = crate::text::prose(text(record, "doc").unwrap_or_default());
@@ -188,7 +186,6 @@ impl<'v> AvroReader<'v> {
         for (key, value) in object {
             match key.as_str() {
                 "name" | "type" | "doc" | "default" | "aliases" => {}
-                key if self.plain && key.starts_with("runi:") => {}
                 "runi:type" => {
                     let carried = value.as_str().and_then(runi_lang::lower::parse_type);
                     let fits = carried.filter(|ty| crate::export::avro::reimported_type(ty) == field.ty);

@@ -40,11 +40,9 @@ impl<'v> AvroReader<'v> {
         }
         let inside = format!("{space}.{name}");
         let full = if !name.contains('.') && self.named.contains_key(&inside) { inside } else { name.to_owned() };
-        let Some((object, _)) = self.named.get(&full) else {
+        let Some((object, around)) = self.named.get(&full).cloned() else {
             return Err(ImportError::unreadable(FORMAT, format!("`{at}`: unknown type `{name}`"), None));
         };
-        let object = *object;
-        let around = self.named.get(&full).map(|(_, space)| space.clone()).unwrap_or_default();
         self.complex_type(object, text(object, "type").unwrap_or_default(), &around, at)
     }
 
@@ -119,7 +117,7 @@ impl<'v> AvroReader<'v> {
 
     /// Reports what a nested value loses, since contracts keep only its type.
     fn report_nested_loss(&mut self, field_type: &FieldType, at: &str) {
-        if !field_type.nullable && !self.plain {
+        if !field_type.nullable {
             self.add_loss(at, "the value is never null, but contracts cannot require nested values");
         }
         if let Some(format) = field_type.format {

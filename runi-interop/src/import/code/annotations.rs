@@ -77,9 +77,8 @@ pub(super) fn parse_field(path: &str, column: &str, ty: DataType, annotations: &
         };
         if let Some(tag) = tag {
             text.push(' ');
-            let start = text.len();
+            pieces.push((text.len(), *range));
             text.push_str(&tag);
-            pieces.push((start, text.len(), *range));
         }
     }
     text.push('\n');
@@ -106,9 +105,8 @@ pub(super) fn parse_contract_tags(path: &str, name: &str, annotations: &[Annotat
     for Annotation { meaning, range } in annotations {
         if let Meaning::Contract(tag) = meaning {
             text.push_str("  ");
-            let start = text.len();
+            pieces.push((text.len(), *range));
             text.push_str(tag);
-            pieces.push((start, text.len(), *range));
             text.push('\n');
         }
     }
@@ -122,7 +120,7 @@ pub(super) fn parse_contract_tags(path: &str, name: &str, annotations: &[Annotat
 pub(super) fn parse_type(path: &str, words: &str, range: TextRange, problems: &mut Vec<Diagnostic>) -> DataType {
     let before = problems.len();
     let text = format!("Contract: C\n  f {words}\n");
-    let field = parse_contract(path, &text, &[(0, text.len(), range)], problems).and_then(|contract| contract.fields.into_iter().next());
+    let field = parse_contract(path, &text, &[(0, range)], problems).and_then(|contract| contract.fields.into_iter().next());
     match field {
         Some(field) if problems.len() == before && field == Field::new("f", field.ty.clone()) => field.ty,
         _ if problems.len() > before => DataType::Unknown,
@@ -133,13 +131,13 @@ pub(super) fn parse_type(path: &str, words: &str, range: TextRange, problems: &m
     }
 }
 
-/// Parses a text with one contract. `pieces` maps its ranges to those of the source, so that problems are reported there.
-fn parse_contract(path: &str, text: &str, pieces: &[(usize, usize, TextRange)], problems: &mut Vec<Diagnostic>) -> Option<Contract> {
+/// Parses a text with one contract. `pieces` maps its offsets to ranges of the source, so that problems are reported there.
+fn parse_contract(path: &str, text: &str, pieces: &[(usize, TextRange)], problems: &mut Vec<Diagnostic>) -> Option<Contract> {
     let (file, found) = lower::contracts(path, &parse(text, FileKind::Contract));
     let place = |at: Option<TextRange>| {
         let at = at.map_or(0, |range| usize::from(range.start()));
-        let piece = pieces.iter().rfind(|(start, ..)| *start <= at).or_else(|| pieces.first());
-        piece.map_or(TextRange::empty(TextSize::new(0)), |(.., range)| *range)
+        let piece = pieces.iter().rfind(|(start, _)| *start <= at).or_else(|| pieces.first());
+        piece.map_or(TextRange::empty(TextSize::new(0)), |(_, range)| *range)
     };
     problems.extend(found.iter().map(|problem| foreign_tag(Place::range(path, place(problem.place.text_range())), problem)));
     file.contracts.into_iter().next()

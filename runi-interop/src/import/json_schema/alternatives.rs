@@ -43,7 +43,7 @@ impl<'f> SchemaReader<'_, 'f> {
             nullable |= !nulls.is_empty();
             match others.as_slice() {
                 [] => {}
-                [only] => merged.add(self.reader, self.files, *only, position.path),
+                [only] => merged.extend(self.reader, self.files, &[*only], position.path),
                 several if several.iter().all(|alternative| is_condition(alternative.node)) => {
                     self.add_loss(
                         list,
@@ -68,7 +68,7 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         let mut types: Vec<DataType> = Vec::new();
         for alternative in alternatives {
-            let (ty, _) = self.nested_type(&[*alternative], position.alternative());
+            let (ty, _) = self.nested_type(&[*alternative], Position { depth: position.depth.max(1), ..position });
             if !types.contains(&ty) {
                 types.push(ty);
             }
@@ -77,11 +77,8 @@ impl<'f> SchemaReader<'_, 'f> {
         let names: Vec<String> = types.iter().map(short).collect();
         let structs = types.len() > 1 && types.iter().all(|ty| matches!(ty, DataType::Struct(_)));
         let values = types.iter().all(|ty| matches!(ty, DataType::Enum(_)));
-        let common = types.into_iter().try_fold(None, |known, next| match known {
-            None => Some(Some(next)),
-            Some(known) => unify(known, next).map(Some),
-        });
-        match common.flatten() {
+        let mut types = types.into_iter();
+        match types.next().and_then(|first| types.try_fold(first, unify)) {
             Some(ty) => {
                 if structs {
                     self.add_loss(

@@ -36,12 +36,8 @@ impl<'f> MergedSchema<'f> {
         merged
     }
 
-    /// Adds a schema that applies to the same value.
-    pub(super) fn add(&mut self, reader: &mut DocumentReader, files: &'f Files, schema: SchemaRef<'f>, path: &str) {
-        self.extend(reader, files, &[schema], path);
-    }
-
-    fn extend(&mut self, reader: &mut DocumentReader, files: &'f Files, schemas: &[SchemaRef<'f>], path: &str) {
+    /// Adds schemas that apply to the same value.
+    pub(super) fn extend(&mut self, reader: &mut DocumentReader, files: &'f Files, schemas: &[SchemaRef<'f>], path: &str) {
         let mut waiting: Vec<SchemaRef<'f>> = schemas.iter().rev().copied().collect();
         let mut seen: HashSet<*const Node> = self.layers.iter().map(|at| std::ptr::from_ref(at.node)).collect();
         while let Some(at) = waiting.pop() {
@@ -76,13 +72,7 @@ impl<'f> MergedSchema<'f> {
                 if let Some(reference) = entries.get(key).and_then(Node::text) {
                     match files.resolve(at, reference) {
                         Ok(target) => waiting.push(target),
-                        Err(why) => add_loss(
-                            reader,
-                            files,
-                            SchemaRef { node: at.node, ..at },
-                            path,
-                            format!("`{reference}` cannot be resolved: {why}"),
-                        ),
+                        Err(why) => add_loss(reader, files, at, path, format!("`{reference}` cannot be resolved: {why}")),
                     }
                 }
             }

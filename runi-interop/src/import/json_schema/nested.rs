@@ -26,6 +26,12 @@ impl<'f> SchemaReader<'_, 'f> {
         (ty, nullable)
     }
 
+    /// The type that can hold the values of each of these schemas, or else `string`.
+    fn type_of_all(&mut self, schemas: impl Iterator<Item = SchemaRef<'f>>, position: Position<'_, 'f>) -> DataType {
+        let types = schemas.map(|schema| self.nested_type(&[schema], position).0);
+        types.reduce(|known, next| unify(known, next).unwrap_or(DataType::String)).unwrap_or(DataType::String)
+    }
+
     /// The properties of an object, with every schema that applies to each.
     pub(super) fn properties(&mut self, merged: &mut MergedSchema<'f>) -> Vec<(&'f str, Vec<SchemaRef<'f>>)> {
         let mut properties: Vec<(&'f str, Vec<SchemaRef<'f>>)> = Vec::new();
@@ -53,7 +59,7 @@ impl<'f> SchemaReader<'_, 'f> {
 
     pub(super) fn object(&mut self, merged: &mut MergedSchema<'f>, at: SchemaRef<'f>, position: Position<'_, 'f>) -> DataType {
         let properties = self.properties(merged);
-        let any = || DataType::Map(Box::new(DataType::String), Box::new(DataType::String));
+        let map_of = |value: DataType| DataType::Map(Box::new(DataType::String), Box::new(value));
         if position.depth >= self.depth {
             self.is_truncated = true;
             merged.mark_type_as_read();
@@ -98,24 +104,16 @@ impl<'f> SchemaReader<'_, 'f> {
             merged.read_all("additionalProperties").into_iter().filter(|at| at.node.entries().is_some_and(|e| !e.is_empty())).collect();
         if !others.is_empty() {
             let (value, _) = self.nested_type(&others, position);
-            return DataType::Map(Box::new(DataType::String), Box::new(value));
+            return map_of(value);
         }
-        if let Some(patterns) = merged.read_first("patternProperties").and_then(|at| Some((at, at.node.entries()?))) {
-            let (here, entries) = patterns;
-            let mut value: Option<DataType> = None;
-            for (_, node) in entries.iter() {
-                let (ty, _) = self.nested_type(&[SchemaRef { file: here.file, node }], position);
-                value = Some(match value {
-                    None => ty,
-                    Some(known) => unify(known, ty).unwrap_or(DataType::String),
-                });
-            }
+        if let Some((here, entries)) = merged.read_first("patternProperties").and_then(|at| Some((at, at.node.entries()?))) {
+            let value = self.type_of_all(entries.iter().map(|(_, node)| SchemaRef { file: here.file, node }), position);
             self.add_loss(here, position.path, "the patterns of the keys are not checked");
-            return value.map_or_else(any, |value| DataType::Map(Box::new(DataType::String), Box::new(value)));
+            return map_of(value);
         }
         let what = if closed { "the object has no properties" } else { "the object does not name its properties" };
         self.add_loss(at, position.path.trim_end_matches(".*"), format!("{what}; it is read as `map<string, string>`"));
-        any()
+        map_of(DataType::String)
     }
 
     pub(super) fn array(&mut self, merged: &mut MergedSchema<'f>, at: SchemaRef<'f>, position: Position<'_, 'f>) -> DataType {
@@ -145,15 +143,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if let Some(at) = merged.read_first("additionalItems").filter(|at| at.node.entries().is_some()) {
             items.push(at);
         }
-        let mut ty: Option<DataType> = None;
-        for item in tuple.iter().chain(&items) {
-            let (next, _) = self.nested_type(&[*item], position);
-            ty = Some(match ty {
-                None => next,
-                Some(known) => unify(known, next).unwrap_or(DataType::String),
-            });
-        }
-        let ty = ty.unwrap_or(DataType::String);
+        let ty = self.type_of_all(tuple.iter().chain(&items).copied(), position);
         self.add_loss(
             at,
             &path,

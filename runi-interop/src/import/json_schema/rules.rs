@@ -9,6 +9,7 @@ use crate::{parts, pattern, text};
 use runi_model::contract::FORMATS;
 use runi_model::contract::{Contract, Field, Rule, ValueRange};
 use runi_model::scalar::Date;
+use runi_model::sql::{literal, quote_name};
 use runi_model::types::DataType;
 use serde_json::{Map, Value};
 
@@ -27,7 +28,7 @@ impl FieldDraft {
     }
 
     fn rule(&mut self, title: String, condition: &str) {
-        let column = format!("\"{}\"", self.field.name.replace('"', "\"\""));
+        let column = quote_name(&self.field.name);
         self.rules.push(Rule { title, sql: condition.replace("{}", &column), on_fail: None });
     }
 }
@@ -192,8 +193,8 @@ impl<'f> SchemaReader<'_, 'f> {
         if let Some(least) = self.count(merged, "minItems", path).filter(|least| *least > 0) {
             draft.rule(format!("{name} has at least {least} items"), &format!("cardinality({{}}) >= {least}"));
         }
-        if let Some(max_types) = self.count(merged, "maxItems", path) {
-            draft.rule(format!("{name} has at most {max_types} items"), &format!("cardinality({{}}) <= {max_types}"));
+        if let Some(most) = self.count(merged, "maxItems", path) {
+            draft.rule(format!("{name} has at most {most} items"), &format!("cardinality({{}}) <= {most}"));
         }
         if merged.peek("uniqueItems").is_some_and(|at| at.node.kind == NodeKind::Bool(false)) {
             merged.read_first("uniqueItems");
@@ -255,7 +256,7 @@ fn empty(range: &ValueRange) -> bool {
 
 /// A default in SQL; `None` if it is not a valid value of the type.
 fn default(node: &Node, ty: &DataType) -> Option<String> {
-    let quoted = |text: &str| (!text.contains(['\n', '\r', '\0'])).then(|| format!("'{}'", text.replace('\'', "''")));
+    let quoted = |text: &str| (!text.contains(['\n', '\r', '\0'])).then(|| literal(text));
     match (&node.kind, ty) {
         (NodeKind::Bool(value), DataType::Boolean) => Some(value.to_string()),
         (NodeKind::Number(text), ty) if ty.is_integer() => {

@@ -109,8 +109,7 @@ impl<'f> SchemaReader<'_, 'f> {
             },
             (_, Some(ty)) => ty,
             ([], None) => {
-                let what = if nullable && !merged.has("type") { "only null is allowed" } else { "any value is allowed" };
-                let what = if merged.has("type") { "only null is allowed" } else { what };
+                let what = if nullable || merged.has("type") { "only null is allowed" } else { "any value is allowed" };
                 self.add_loss(at, position.path, format!("{what}; it is read as `string`, which can hold JSON"));
                 DataType::String
             }
@@ -151,13 +150,6 @@ impl<'f> SchemaReader<'_, 'f> {
             });
         }
         allowed
-    }
-}
-
-impl<'s, 'f> Position<'s, 'f> {
-    /// The same position, for one of its alternatives.
-    pub(super) fn alternative(self) -> Self {
-        Position { depth: self.depth.max(1), ..self }
     }
 }
 

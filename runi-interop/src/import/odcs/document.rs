@@ -22,8 +22,7 @@ pub(super) struct Shared {
 pub(super) fn read(reader: &mut DocumentReader, root: &Node) -> Result<Vec<Contract>, ImportError> {
     let Some(mut document) = reader.object("", root) else { return Ok(Vec::new()) };
     kind(reader, &mut document)?;
-    let schema = document.node("schema");
-    let Some(schema) = schema else {
+    let Some(schema) = document.node("schema") else {
         return Err(ImportError::unreadable(FORMAT, "`schema` is missing, so there is nothing to import", None));
     };
     let shared = Shared {
@@ -188,8 +187,7 @@ fn contact(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Str
 
 /// Purpose, usage and limitations, as paragraphs.
 fn description(reader: &mut DocumentReader, document: &mut Object<'_>) -> Vec<String> {
-    let Some(node) = document.node("description") else { return Vec::new() };
-    let Some(mut description) = reader.object("description", node) else { return Vec::new() };
+    let Some(mut description) = document.object(reader, "description") else { return Vec::new() };
     let mut prose = Vec::new();
     prose.extend(description.text(reader, "purpose"));
     prose.extend(description.text(reader, "usage").map(|usage| format!("Usage: {usage}")));

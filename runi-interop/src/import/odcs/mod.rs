@@ -8,7 +8,7 @@ mod document;
 mod physical;
 mod property;
 
-pub(crate) use physical::logical;
+pub(crate) use physical::{NUMBER_FORMATS, logical};
 
 use super::Input;
 use crate::document::{DocumentReader, Node, Object};

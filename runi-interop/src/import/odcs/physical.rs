@@ -49,7 +49,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut Object<'_>) 
         "timestamp" => timestamp(foreign, option("timezone").as_deref(), option("defaultTimezone")),
         "time" => DataType::Time,
         "object" => structure(reader, property),
-        "array" => match property.node("items").and_then(|items| reader.object(&property.path("items"), items)) {
+        "array" => match property.object(reader, "items") {
             Some(item) => DataType::List(Box::new(nested(reader, item))),
             None => {
                 reader.add_loss(&property.at, property.node, "the array has no item type; it is read as `list<string>`");
@@ -85,16 +85,25 @@ pub(crate) fn logical(ty: &DataType) -> &'static str {
     }
 }
 
+/// The `format` that ODCS uses for each size of numbers.
+pub(crate) const NUMBER_FORMATS: [(&str, DataType); 10] = [
+    ("i8", DataType::Int8),
+    ("i16", DataType::Int16),
+    ("i32", DataType::Int32),
+    ("i64", DataType::Int64),
+    ("u8", DataType::UInt8),
+    ("u16", DataType::UInt16),
+    ("u32", DataType::UInt32),
+    ("u64", DataType::UInt64),
+    ("f32", DataType::Float32),
+    ("f64", DataType::Float64),
+];
+
 fn integer(format: Option<&str>, foreign: Option<DataType>) -> DataType {
+    if let Some((_, ty)) = NUMBER_FORMATS.into_iter().find(|(name, ty)| format == Some(*name) && ty.is_integer()) {
+        return ty;
+    }
     match (format, foreign) {
-        (Some("i8"), _) => DataType::Int8,
-        (Some("i16"), _) => DataType::Int16,
-        (Some("i32"), _) => DataType::Int32,
-        (Some("i64"), _) => DataType::Int64,
-        (Some("u8"), _) => DataType::UInt8,
-        (Some("u16"), _) => DataType::UInt16,
-        (Some("u32"), _) => DataType::UInt32,
-        (Some("u64"), _) => DataType::UInt64,
         (Some("i128" | "u128"), _) => DataType::Decimal { precision: 38, scale: 0 },
         (_, Some(found)) if found.is_integer() || matches!(found, DataType::Decimal { scale: 0, .. }) => found,
         _ => DataType::Int64,
@@ -140,15 +149,12 @@ fn structure(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType
 }
 
 fn map(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
-    let mut definition = property.node("map").and_then(|map| reader.object(&property.path("map"), map));
-    let mut side = |key: &'static str| {
-        let found = definition.as_mut().and_then(|map| Some((map.path(key), map.node(key)?)));
-        match found.and_then(|(at, node)| reader.object(&at, node)) {
-            Some(object) => Box::new(nested(reader, object)),
-            None => {
-                reader.add_loss(&property.at, property.node, format!("the map has no type for its {key}s; they are read as `string`"));
-                Box::new(DataType::String)
-            }
+    let mut definition = property.object(reader, "map");
+    let mut side = |key: &'static str| match definition.as_mut().and_then(|map| map.object(reader, key)) {
+        Some(object) => Box::new(nested(reader, object)),
+        None => {
+            reader.add_loss(&property.at, property.node, format!("the map has no type for its {key}s; they are read as `string`"));
+            Box::new(DataType::String)
         }
     };
     DataType::Map(side("key"), side("value"))
@@ -164,10 +170,10 @@ fn nested(reader: &mut DocumentReader, mut property: Object<'_>) -> DataType {
 /// Reports the losses below a property whose whole type is already known.
 fn below(reader: &mut DocumentReader, property: &mut Object<'_>) {
     let mut below = property.objects(reader, "properties");
-    below.extend(property.node("items").and_then(|items| reader.object(&property.path("items"), items)));
-    if let Some(mut map) = property.node("map").and_then(|map| reader.object(&property.path("map"), map)) {
+    below.extend(property.object(reader, "items"));
+    if let Some(mut map) = property.object(reader, "map") {
         for key in ["key", "value"] {
-            below.extend(map.node(key).and_then(|side| reader.object(&map.path(key), side)));
+            below.extend(map.object(reader, key));
         }
     }
     for mut part in below {

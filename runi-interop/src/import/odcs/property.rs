@@ -101,8 +101,7 @@ fn classification(reader: &mut DocumentReader, property: &mut Object<'_>, field:
 fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Field, rules: &mut Vec<Rule>) {
     let physical = property.node("physicalType").and_then(Node::scalar).unwrap_or_default();
     let implied = physical::length(&physical).filter(|_| field.ty == DataType::String);
-    let node = property.node("logicalTypeOptions");
-    let Some(mut options) = node.and_then(|node| reader.object(&property.path("logicalTypeOptions"), node)) else {
+    let Some(mut options) = property.object(reader, "logicalTypeOptions") else {
         field.rules.length = implied.map(|max| ValueRange { max: Some(max.to_string()), ..ValueRange::default() });
         return;
     };
@@ -139,9 +138,7 @@ fn options(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut F
             }
         }
     }
-    for (key, node) in options.unread() {
-        reader.add_loss(&options.path(key), node, format!("contracts cannot express `{key}`; it is dropped"));
-    }
+    options.finish(reader);
 }
 
 fn format(reader: &mut DocumentReader, options: &Object<'_>, format: &str, field: &mut Field) {

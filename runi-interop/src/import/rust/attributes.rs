@@ -112,9 +112,8 @@ impl FieldAttributes {
             match (word.name.as_str(), word.value()) {
                 ("skip", KeywordValue::None) => out.skip = true,
                 ("name" | "rename", KeywordValue::Text(name)) => out.rename = Some(name),
-                ("default", value) if word.args.is_some() => {
+                ("default", KeywordValue::Args(args)) => {
                     // `default(sql = "now()")` is an expression, not a text.
-                    let KeywordValue::Args(args) = value else { continue };
                     let sql = args.strip_prefix("sql=").unwrap_or(&args);
                     let sql = sql.strip_prefix('"').and_then(|sql| sql.strip_suffix('"')).unwrap_or(sql);
                     out.annotations.push(word.annotation(Meaning::Tag(format!("@default({sql})"))));
@@ -166,28 +165,19 @@ fn attribute_items(path: &str, attributes: &[syn::Attribute], name: &str, proble
     let mut found = Vec::new();
     for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident(name)) {
         if let syn::Meta::List(list) = &attribute.meta {
-            let before = found.len();
-            split_items(list.tokens.clone(), &mut found);
-            let invalid = found.get(before..).unwrap_or_default().iter().find(|word| word.name.is_empty());
-            if let Some(invalid) = invalid {
+            let items = split_items(&list.tokens);
+            if let Some(invalid) = items.iter().find(|word| word.name.is_empty()) {
                 let message = format!("`#[{name}(…)]` must contain a list of `word`, `word = value` or `word(values)`");
                 problems.push(Diagnostic::new(&FOREIGN_VALUE, Place::range(path, range(invalid.span)), message));
             }
+            found.extend(items.into_iter().filter(|word| !word.name.is_empty()));
         }
     }
-    found.retain(|word| !word.name.is_empty());
     found
 }
 
-fn split_items(tokens: TokenStream, found: &mut Vec<AttributeItem>) {
-    let mut item: Vec<TokenTree> = Vec::new();
-    for token in tokens {
-        match &token {
-            TokenTree::Punct(punct) if punct.as_char() == ',' => found.extend(parse_item(&std::mem::take(&mut item))),
-            _ => item.push(token),
-        }
-    }
-    found.extend(parse_item(&item));
+fn split_items(tokens: &TokenStream) -> Vec<AttributeItem> {
+    split_arguments(tokens).iter().filter_map(|item| parse_item(item)).collect()
 }
 
 fn parse_item(tokens: &[TokenTree]) -> Option<AttributeItem> {
@@ -239,8 +229,7 @@ impl AttributeItem {
         if let Some(tokens) = &self.equals {
             return Some(plain_text(tokens).0);
         }
-        let mut inner = Vec::new();
-        split_items(self.args.clone()?, &mut inner);
+        let inner = split_items(self.args.as_ref()?);
         inner.iter().find(|word| word.name == "serialize").or(inner.first()).and_then(Self::text)
     }
 

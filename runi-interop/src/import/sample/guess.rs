@@ -4,6 +4,7 @@ use super::{Column, Sample, json, value};
 use crate::import::{Input, Options, key};
 use crate::loss::{Imported, Note};
 use runi_model::contract::{Contract, Field};
+use runi_model::text::quoted;
 use runi_model::types::DataType;
 use std::collections::HashMap;
 
@@ -76,7 +77,7 @@ fn sample_remarks(sample: &Sample, nulls: &[String], source: &str) -> Vec<String
     remarks.extend(sample.remarks.iter().cloned());
     if !nulls.is_empty() {
         let option = format!("nulls=\"{}\"", nulls.join("|"));
-        remarks.push(format!("null is written as {}; set `{option}` in the source", in_backticks(nulls)));
+        remarks.push(format!("null is written as {}; set `{option}` in the source", quoted(nulls)));
     }
     remarks
 }
@@ -115,7 +116,7 @@ fn guess_field(sample: &Sample, column: &Column, declared: Option<&Field>, nulls
     }
     let possible_nulls = profile.possible_nulls(nulls);
     if !possible_nulls.is_empty() {
-        remarks.push(format!("{} may mean null", in_backticks(&possible_nulls)));
+        remarks.push(format!("{} may mean null", quoted(&possible_nulls)));
     }
     let has_all_values = missing == 0 && possible_nulls.is_empty();
     let has_enough_rows = sample.rows >= MIN_ROWS && !sample.is_partial;
@@ -163,10 +164,6 @@ fn can_be_enum(words: &[String]) -> bool {
 fn looks_like_key(name: &str) -> bool {
     let name = name.to_lowercase();
     name.ends_with("num") || ["id", "key", "code", "uuid"].iter().any(|word| name == *word || name.ends_with(&format!("_{word}")))
-}
-
-pub(super) fn in_backticks(words: &[String]) -> String {
-    words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
 }
 
 /// A percentage such as `99.98 %`. It is rounded down, so that 100 % means all rows.

@@ -1,9 +1,10 @@
 //! Collects statistics about one column in limited memory, and guesses its type.
 
-use super::guess::{in_backticks, percentage};
+use super::guess::percentage;
 use super::value::{NULL_WORDS, ValueKind, classify, format, pattern};
+use runi_model::text::quoted;
 use runi_model::types::{DataType, TimeUnit};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The maximum number of distinct values whose hashes are stored, to find duplicates. All columns share it.
@@ -41,8 +42,8 @@ pub(super) struct Profile {
     hashes: HashSet<u64, BuildHasherDefault<DefaultHasher>>,
     has_duplicates: bool,
     has_too_many_hashes: bool,
-    /// The number of cells for each value, until there are too many values.
-    distinct: BTreeMap<String, u64>,
+    /// The distinct values, until there are too many.
+    distinct: BTreeSet<String>,
     has_too_many_distinct: bool,
 }
 
@@ -97,16 +98,14 @@ impl Profile {
                 self.limit_hashes(0);
             }
         }
-        if self.has_too_many_distinct {
+        if self.has_too_many_distinct || self.distinct.contains(text) {
             return;
         }
-        if let Some(count) = self.distinct.get_mut(text) {
-            *count += 1;
-        } else if self.distinct.len() >= MAX_DISTINCT_VALUES || text.len() > 64 {
+        if self.distinct.len() >= MAX_DISTINCT_VALUES || text.len() > 64 {
             self.has_too_many_distinct = true;
             self.distinct.clear();
         } else {
-            self.distinct.insert(text.to_owned(), 1);
+            self.distinct.insert(text.to_owned());
         }
     }
 
@@ -141,8 +140,8 @@ impl Profile {
     /// The distinct values, if there are only a few.
     pub(super) fn distinct_values(&self, nulls: &[String]) -> Option<Vec<String>> {
         let mut distinct = self.distinct.clone();
-        distinct.extend(self.null_words.iter().filter(|(word, _)| !nulls.contains(word)).map(|(word, count)| (word.clone(), *count)));
-        (!self.has_too_many_distinct).then(|| distinct.into_keys().collect())
+        distinct.extend(self.possible_nulls(nulls));
+        (!self.has_too_many_distinct).then(|| distinct.into_iter().collect())
     }
 
     /// The format that all values have, if there is one.
@@ -219,7 +218,7 @@ impl Profile {
         };
         let mut remark = format!("{} of the values are {kind}", percentage(count, self.values));
         if !self.text_patterns.is_empty() {
-            remark += &format!("; others look like {}", in_backticks(&self.text_patterns));
+            remark += &format!("; others look like {}", quoted(&self.text_patterns));
         }
         (DataType::String, vec![remark])
     }

@@ -22,7 +22,6 @@ use runi_model::ir::TableName;
 use sqlparser::ast::{
     AlterTableOperation, CommentObject, ForeignKeyConstraint, Ident, ObjectName, ObjectNamePart, Statement, UserDefinedTypeRepresentation,
 };
-use statements::Statements;
 use std::collections::{BTreeMap, HashMap};
 
 const FORMAT: &str = "SQL";
@@ -51,7 +50,7 @@ pub(crate) fn import_text(text: &str, dialect: Dialect, given: BTreeMap<TableNam
         names: UniqueNames::default(),
         references: Vec::new(),
     };
-    let Statements { mut statements, unreadable_table } = statements::statements(text, dialect, &mut reader.losses)?;
+    let (mut statements, unreadable_table) = statements::statements(text, dialect, &mut reader.losses)?;
     // A dump can define a type after the table that uses it.
     for statement in &statements {
         if let Statement::CreateTable(table) = statement

@@ -15,22 +15,21 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 /// overflow the stack.
 const LONGEST_CHAIN: usize = 1_000;
 
-pub(super) struct Statements {
-    pub(super) statements: Vec<Statement>,
-    /// The first error, if a table may be missing because of it. It matters only if there is no other table.
-    pub(super) unreadable_table: Option<ImportError>,
-}
-
-/// Parses all statements. A statement that cannot be parsed is a loss.
+/// Parses all statements. A statement that cannot be parsed is a loss. Also returns the first error, if a table may be missing because of
+/// it. It matters only if there is no other table.
 ///
 /// # Errors
 /// A limit is exceeded.
-pub(super) fn statements(text: &str, dialect: Dialect, losses: &mut Vec<Loss>) -> Result<Statements, ImportError> {
-    let (tokens, unreadable_table) = tokens(text, dialect.grammar(), losses);
+pub(super) fn statements(
+    text: &str,
+    dialect: Dialect,
+    losses: &mut Vec<Loss>,
+) -> Result<(Vec<Statement>, Option<ImportError>), ImportError> {
+    let (tokens, mut unreadable_table) = tokens(text, dialect.grammar(), losses);
     if deepest_nesting(&tokens) > MAX_DEPTH {
         return Err(ImportError::too_large(FORMAT, "brackets are nested more than 100 levels deep"));
     }
-    let mut found = Statements { statements: Vec::new(), unreadable_table };
+    let mut found = Vec::new();
     for tokens in tokens.split(|token| token.token == Token::SemiColon) {
         let mut words = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
         let Some(line) = words.clone().next().map(|first| u32::try_from(first.span.start.line).ok().filter(|line| *line > 0)) else {
@@ -61,7 +60,7 @@ pub(super) fn statements(text: &str, dialect: Dialect, losses: &mut Vec<Loss>) -
         let rest = parser.peek_token().token;
         let problem = match outcome {
             Ok(statement) if rest == Token::EOF => {
-                found.statements.push(statement);
+                found.push(statement);
                 continue;
             }
             Ok(_) => format!("unexpected `{rest}` after the statement"),
@@ -69,13 +68,13 @@ pub(super) fn statements(text: &str, dialect: Dialect, losses: &mut Vec<Loss>) -
         };
         if table {
             losses.push(Loss { at: table_name, message: format!("the table is left out: {problem}"), line });
-            found.unreadable_table.get_or_insert_with(|| ImportError::unreadable(FORMAT, problem, line));
+            unreadable_table.get_or_insert_with(|| ImportError::unreadable(FORMAT, problem, line));
         } else {
             let message = "the statement is ignored: it cannot be parsed".to_owned();
             losses.push(Loss { at: head.get(..2).unwrap_or_default().join(" "), message, line });
         }
     }
-    Ok(found)
+    Ok((found, unreadable_table))
 }
 
 fn parser_message(error: &ParserError) -> String {

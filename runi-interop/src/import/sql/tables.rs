@@ -60,7 +60,7 @@ impl SqlReader {
         for message in column_type.losses {
             self.add_loss(at, message);
         }
-        let mut field = Field::new(&column.name.value, column_type.ty.unwrap_or(DataType::String));
+        let mut field = Field::new(&column.name.value, column_type.ty);
         if field.ty == DataType::String {
             field.rules.length = column_type.length.map(|length| ValueRange { max: Some(length.to_string()), ..ValueRange::default() });
             field.rules.format = column_type.format.map(|format| (format.to_owned(), None));

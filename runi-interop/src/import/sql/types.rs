@@ -11,9 +11,9 @@ use sqlparser::ast::{
 use std::collections::HashMap;
 
 /// The type of a column, the constraints that it implies, and messages for losses.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ColumnType {
-    pub(super) ty: Option<DataType>,
+    pub(super) ty: DataType,
     pub(super) length: Option<u64>,
     pub(super) format: Option<&'static str>,
     pub(super) required: bool,
@@ -22,7 +22,7 @@ pub(super) struct ColumnType {
 
 impl ColumnType {
     fn of(ty: DataType) -> Self {
-        Self { ty: Some(ty), ..Self::default() }
+        Self { ty, length: None, format: None, required: false, losses: Vec::new() }
     }
 
     fn lossy(ty: DataType, message: impl Into<String>) -> Self {
@@ -46,7 +46,6 @@ impl Types {
         if depth > MAX_DEPTH {
             return ColumnType::lossy(DataType::String, "the type is nested too deeply; it is read as `string`");
         }
-        let timestamp = |unit, zone: Option<&str>| ColumnType::of(DataType::Timestamp { unit, zone: zone.map(str::to_owned) });
         match sql {
             Sql::Character(length) | Sql::Char(length) => text(*length, Some(1)),
             Sql::CharacterVarying(length) | Sql::CharVarying(length) | Sql::Varchar(length) | Sql::Nvarchar(length) => text(*length, None),
@@ -128,14 +127,8 @@ impl Types {
             Sql::Array(
                 ArrayElemTypeDef::AngleBracket(item) | ArrayElemTypeDef::SquareBracket(item, _) | ArrayElemTypeDef::Parenthesis(item),
             ) => self.wrap([item.as_ref()], depth, |mut types| DataType::List(Box::new(types.remove(0)))),
-            Sql::Map(key, value) => self.wrap([key.as_ref(), value.as_ref()], depth, |mut types| {
-                let value = types.remove(1);
-                DataType::Map(Box::new(types.remove(0)), Box::new(value))
-            }),
-            Sql::Struct(fields, _) if is_map(fields) => self.wrap(fields.iter().map(|field| &field.field_type), depth, |mut types| {
-                let value = types.remove(1);
-                DataType::Map(Box::new(types.remove(0)), Box::new(value))
-            }),
+            Sql::Map(key, value) => self.wrap([key.as_ref(), value.as_ref()], depth, map_of),
+            Sql::Struct(fields, _) if is_map(fields) => self.wrap(fields.iter().map(|field| &field.field_type), depth, map_of),
             Sql::Struct(fields, _) | Sql::Tuple(fields) if !fields.is_empty() => {
                 let mut names = UniqueNames::default();
                 let named = fields.iter().enumerate().map(|(i, field)| {
@@ -163,7 +156,7 @@ impl Types {
             if let Some(format) = column_type.format {
                 losses.push(format!("the format `{format}` is dropped: nested values keep only their type"));
             }
-            types.push(column_type.ty.unwrap_or(DataType::String));
+            types.push(column_type.ty);
         }
         ColumnType { losses, ..ColumnType::of(make(types)) }
     }
@@ -203,7 +196,6 @@ impl Types {
             return ColumnType::of(DataType::Enum(values.clone()));
         }
         let number = |at: usize| args.get(at).and_then(|arg| arg.trim().parse::<u64>().ok());
-        let stamp = |unit, zone: Option<&str>| ColumnType::of(DataType::Timestamp { unit, zone: zone.map(str::to_owned) });
         let serial =
             |ty| ColumnType { required: true, ..ColumnType::lossy(ty, format!("the automatic numbering of `{last_part}` is dropped")) };
         match lower.as_str() {
@@ -224,12 +216,12 @@ impl Types {
             "uinteger" => ColumnType::of(DataType::UInt32),
             "ubigint" => ColumnType::of(DataType::UInt64),
             "string" | "citext" | "name" => ColumnType { length: number(0), ..ColumnType::of(DataType::String) },
-            "timestamp_s" => stamp(TimeUnit::Second, None),
-            "timestamp_ms" => stamp(TimeUnit::Millisecond, None),
-            "timestamp_us" | "timestamp_ntz" => stamp(unit(number(0)), None),
-            "timestamp_ns" => stamp(TimeUnit::Nanosecond, None),
-            "timestamp_tz" | "timestamp_ltz" | "timestamptz" => stamp(unit(number(0)), Some("UTC")),
-            "datetime" | "datetime2" => stamp(unit(number(0)), None),
+            "timestamp_s" => timestamp(TimeUnit::Second, None),
+            "timestamp_ms" => timestamp(TimeUnit::Millisecond, None),
+            "timestamp_us" | "timestamp_ntz" => timestamp(unit(number(0)), None),
+            "timestamp_ns" => timestamp(TimeUnit::Nanosecond, None),
+            "timestamp_tz" | "timestamp_ltz" | "timestamptz" => timestamp(unit(number(0)), Some("UTC")),
+            "datetime" | "datetime2" => timestamp(unit(number(0)), None),
             "json" | "jsonb" | "variant" => ColumnType::of(DataType::Json),
             "year" => ColumnType::of(DataType::Int16),
             _ => ColumnType::lossy(DataType::String, format!("the type `{last_part}` is not supported; it is read as `string`")),
@@ -253,8 +245,17 @@ fn sized(length: Option<u64>) -> ColumnType {
     }
 }
 
-fn unsigned(column_type: ColumnType) -> ColumnType {
-    let mut column_type = column_type;
+fn timestamp(unit: TimeUnit, zone: Option<&str>) -> ColumnType {
+    ColumnType::of(DataType::Timestamp { unit, zone: zone.map(str::to_owned) })
+}
+
+/// `types` are those of the key and of the value.
+fn map_of(mut types: Vec<DataType>) -> DataType {
+    let value = types.remove(1);
+    DataType::Map(Box::new(types.remove(0)), Box::new(value))
+}
+
+fn unsigned(mut column_type: ColumnType) -> ColumnType {
     column_type.losses.push("`unsigned` is dropped: contracts support it only for integers".to_owned());
     column_type
 }
