@@ -108,7 +108,7 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
         (_, Format::Postgres { .. } | Format::Kafka(_) | Format::Database { connection: Some(_), .. }, Some((database, table))) => {
             format!("{database}/{environment}_{table}")
         }
-        _ if path.starts_with(runi_state::DIRECTORY) => path.clone(),
+        _ if std::path::Path::new(path).starts_with(runi_state::DIRECTORY) => path.clone(),
         (Some(outputs), ..) => path_in_place(outputs, path),
     }
 }

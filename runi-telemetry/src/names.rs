@@ -27,7 +27,7 @@ impl Places {
             Some((database, table)) if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql" | "snowflake")) => {
                 format!("{database}/{}_{table}", own.environment)
             }
-            _ if path.starts_with(".runi") => path.to_owned(),
+            _ if std::path::Path::new(path).starts_with(".runi") => path.to_owned(),
             _ => runi_model::ir::path_in_place(&own.path, path),
         }
     }

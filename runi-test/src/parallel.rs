@@ -13,7 +13,8 @@ const MAX_THREADS: usize = 16;
 ///
 /// Rayon's threads cannot do this: a run waits for work that it gives to them.
 pub(crate) fn map<J: Send, R: Send>(jobs: impl Iterator<Item = J>, work: impl Fn(J) -> R + Sync) -> Vec<R> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+    // A run also waits for the disk, so there are more threads than cores.
+    let threads = (std::thread::available_parallelism().map_or(1, usize::from) * 2).min(MAX_THREADS);
     let (sender, receiver) = sync_channel::<(usize, J)>(0);
     let (receiver, work) = (Arc::new(Mutex::new(receiver)), &work);
     let mut results = Vec::new();

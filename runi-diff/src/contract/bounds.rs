@@ -36,7 +36,8 @@ impl Bound {
             }
             DataType::Date => {
                 let day = day_number(text.parse().ok()?);
-                Some(Self::new(if exclusive { day + step } else { day }, false))
+                // A date can become a timestamp, so both have the same unit.
+                Some(Self::new(if exclusive { day + step } else { day } * DAY, false))
             }
             DataType::Time => Some(Self::new(time_of_day(text)?, exclusive)),
             DataType::Timestamp { zone, .. } => {
@@ -156,6 +157,7 @@ fn day_number(date: Date) -> i128 {
 }
 
 const SECOND: i128 = 1_000_000_000;
+const DAY: i128 = 86_400 * SECOND;
 
 /// Nanoseconds since midnight.
 fn time_of_day(text: &str) -> Option<i128> {
@@ -173,7 +175,7 @@ fn has_offset(text: &str) -> bool {
 
 /// Nanoseconds of a timestamp literal, converted to UTC.
 fn utc_nanoseconds(text: &str) -> Option<i128> {
-    let day = day_number(text.get(..10)?.parse().ok()?) * 86_400 * SECOND;
+    let day = day_number(text.get(..10)?.parse().ok()?) * DAY;
     let Some(rest) = text.get(11..).filter(|rest| !rest.is_empty()) else { return Some(day) };
     let rest = rest.strip_suffix('Z').unwrap_or(rest);
     let (time, offset) = match rest.rfind(['+', '-']) {
@@ -239,6 +241,8 @@ mod tests {
         assert!(same("2024-01-01", "2024-01-01 00:00:00.000"));
         assert!(same("2023-12-31T19:30:00-0430", "2024-01-01T00:00:00Z"));
         assert!(!same("2024-01-01T00:00:00Z", "2024-01-01T00:00:00.000001Z"));
+        let days = range("2024-01-01", "2024-12-31", false);
+        assert_eq!(Bounds::parse(Some(&days), &DataType::Date), Bounds::parse(Some(&days), &ty));
         // Midnight in Paris is not midnight in UTC.
         let paris = DataType::Timestamp { unit: TimeUnit::Microsecond, zone: Some("Europe/Paris".to_owned()) };
         let [instant, local] =

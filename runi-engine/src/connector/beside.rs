@@ -26,7 +26,7 @@ impl OwnPlace {
                 format!("{database}/{}_{table}", self.environment)
             }
             // The state of the workspace, such as quarantines.
-            _ if path.starts_with(state::DIRECTORY) => path.clone(),
+            _ if std::path::Path::new(path).starts_with(state::DIRECTORY) => path.clone(),
             _ => path_in_place(&self.path, path),
         };
         Location { path, ..location.clone() }

@@ -33,6 +33,7 @@ pub use report::{Counts, Report, Survivor, Untested};
 
 use crate::case::Case;
 use crate::fingerprint::Fingerprint;
+use crate::parallel;
 use crate::partition::Partition;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
@@ -47,7 +48,6 @@ use runi_model::sql::SqlEngine;
 use sites::{Change, Finder, Site, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
 /// A pipeline with its tests: a scenario, or one example of a reusable step.
@@ -128,7 +128,7 @@ impl<'a> Mutants<'a> {
             subjects.iter().enumerate().flat_map(|(at, subject)| subject.sites.iter().map(move |site| (at, site))).collect();
         let engine = suite.engine;
         let mut mutants: BTreeMap<Change, BTreeMap<usize, Effect>> = BTreeMap::new();
-        for ((subject, _), mut variants) in sites.iter().zip(in_parallel(&sites, |(_, site)| site.variants(engine))) {
+        for ((subject, _), mut variants) in sites.iter().zip(parallel::map(sites.iter(), |(_, site)| site.variants(engine))) {
             // Two operators can propose the same text.
             let mut seen = BTreeSet::new();
             variants.retain(|variant| seen.insert(Change { operator: "", ..variant.change.clone() }));
@@ -171,7 +171,7 @@ impl<'a> Mutants<'a> {
     pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, String> {
         let Self { suite, subjects, tests, mutants, untested } = self;
         let (engine, contracts) = (suite.engine, suite.workspace.contracts());
-        let verdicts = in_parallel(&mutants, |(_, effects)| {
+        let verdicts = parallel::map(mutants.iter(), |(_, effects)| {
             let verdict = judge(engine, &contracts, &subjects, &tests, effects);
             progress();
             verdict
@@ -277,7 +277,7 @@ fn prepare(
     mut cases: BTreeMap<usize, Case>,
 ) -> Result<BTreeMap<usize, Prepared>, Vec<TestResult>> {
     let cases: Vec<Option<Case>> = tests.iter().map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok())).collect();
-    let times = in_parallel(&cases, |case| {
+    let times = parallel::map(cases.iter(), |case| {
         let (case, start) = (case.as_ref()?, Instant::now());
         matches!(case.run(&case.pipeline), Outcome::Passed).then(|| start.elapsed().as_nanos())
     });
@@ -326,27 +326,4 @@ fn judge(
         (_, true) => Verdict::Untested,
         _ => Verdict::Survived(runs.iter().map(|(at, ..)| *at).collect()),
     })
-}
-
-/// Maps items on several threads, in order. These are not threads of rayon, because a run waits for work that it gives to those.
-fn in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    // A run also waits for the disk, so there are more threads than cores.
-    let threads = (std::thread::available_parallelism().map_or(1, usize::from) * 2).min(items.len());
-    let next = AtomicUsize::new(0);
-    let work = || {
-        let take = || Some(next.fetch_add(1, Relaxed)).and_then(|at| Some((at, map(items.get(at)?))));
-        std::iter::from_fn(take).collect::<Vec<_>>()
-    };
-    let mut results = std::thread::scope(|scope| {
-        // This thread works too, so it does no harm if the system refuses another one.
-        let spawn = |_| std::thread::Builder::new().stack_size(8 << 20).spawn_scoped(scope, work).ok();
-        let others: Vec<_> = (1..threads).filter_map(spawn).collect();
-        let mut results = work();
-        for other in others {
-            results.extend(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-        }
-        results
-    });
-    results.sort_by_key(|(at, _)| *at);
-    results.into_iter().map(|(_, result)| result).collect()
 }

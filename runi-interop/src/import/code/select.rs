@@ -51,27 +51,25 @@ impl<'a> Resolver<'a> {
 
     /// The named types that a declaration uses directly.
     fn used_types(&self, decl: &'a Decl) -> Vec<&'a str> {
-        let mut found = Vec::new();
-        match &decl.kind {
-            DeclKind::Struct(members) => members.iter().for_each(|member| self.collect_used_types(&member.source_type, &mut found)),
-            DeclKind::Alias(source_type) => self.collect_used_types(source_type, &mut found),
-            DeclKind::Enum(_) | DeclKind::Other(_) => {}
+        let mut todo: Vec<&SourceType> = match &decl.kind {
+            DeclKind::Struct(members) => members.iter().map(|member| &member.source_type).collect(),
+            DeclKind::Alias(source_type) => vec![source_type],
+            DeclKind::Enum(_) | DeclKind::Other(_) => Vec::new(),
+        };
+        // In `a, b struct { … }`, several fields share one anonymous type. Each level of this would double the work.
+        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        while let Some(source_type) = todo.pop() {
+            match source_type {
+                SourceType::Optional(inner) | SourceType::List(inner) | SourceType::Lossy(inner, _) => todo.push(inner),
+                SourceType::Map(key, value) => todo.extend([&**key, &**value]),
+                SourceType::Anonymous(at) => {
+                    let members = self.inline.get(*at).filter(|_| seen.insert(*at));
+                    todo.extend(members.into_iter().flatten().map(|member| &member.source_type));
+                }
+                SourceType::Named(name) => found.push(name.as_str()),
+                SourceType::Known(_) | SourceType::WithFormat(_) | SourceType::WithUnit(_) | SourceType::Unsupported(_) => {}
+            }
         }
         found
-    }
-
-    fn collect_used_types(&self, source_type: &'a SourceType, found: &mut Vec<&'a str>) {
-        match source_type {
-            SourceType::Optional(inner) | SourceType::List(inner) | SourceType::Lossy(inner, _) => self.collect_used_types(inner, found),
-            SourceType::Map(key, value) => {
-                self.collect_used_types(key, found);
-                self.collect_used_types(value, found);
-            }
-            SourceType::Anonymous(at) => {
-                self.inline.get(*at).into_iter().flatten().for_each(|member| self.collect_used_types(&member.source_type, found));
-            }
-            SourceType::Named(name) => found.push(name),
-            SourceType::Known(_) | SourceType::WithFormat(_) | SourceType::WithUnit(_) | SourceType::Unsupported(_) => {}
-        }
     }
 }

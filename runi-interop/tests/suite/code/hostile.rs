@@ -55,6 +55,8 @@ fn exponential_types_are_rejected() {
     rust.push_str("struct T60 { x: u8 }\n");
     assert_eq!(code(Format::Go, &go), "E1002");
     assert_eq!(code(Format::Rust, &rust), "E1002");
+    let anonymous = format!("package p\ntype T {}int{}\n", "struct { A, B, C ".repeat(25), " }".repeat(25));
+    assert_eq!(code(Format::Go, &anonymous), "E1002");
 }
 
 #[test]
