@@ -97,6 +97,8 @@ fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
     if !batch.drift.is_empty() {
         sum.drift = batch.drift;
     }
+    let lost = batch.alerts.into_iter().filter(|alert| alert.error.is_some()).collect();
+    merge(&mut sum.alerts, lost, |a, b| a.on == b.on && a.target == b.target, |known, alert| *known = alert);
     if batch.status != RunStatus::Succeeded {
         return;
     }

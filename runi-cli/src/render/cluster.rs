@@ -26,10 +26,8 @@ fn title(run: &Run) -> String {
 
 /// Why a run is in its state, unless this is obvious.
 fn reason(run: &Run) -> String {
-    if let Some(following) = run.following.as_ref().filter(|_| run.state() == State::Running) {
-        return progress(following);
-    }
     let reason = match run.state() {
+        State::Running if let Some(following) = &run.following => progress(following),
         State::Running if !run.executors.is_empty() => run.reason.clone(),
         // A job can succeed although rows stay.
         State::Succeeded if run.job().is_some() => run.reason.clone(),

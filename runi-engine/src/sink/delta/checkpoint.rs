@@ -4,7 +4,8 @@ use super::data_file::file_id;
 use super::load;
 use super::vacuum::{check_retention, delete};
 use crate::deletion_vector::id_of;
-use crate::delta::{checkpoint_name, entry_name};
+use crate::delta::{address, checkpoint_name, entry_name};
+use crate::sink::path::sync_directory;
 use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
@@ -12,7 +13,7 @@ use buoyant_kernel::checkpoint::CheckpointWriter;
 use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
 use buoyant_kernel::{EngineData, Snapshot};
 use deltalake_core::table::config::TablePropertiesExt;
-use deltalake_core::{DeltaResult, DeltaTable, checkpoints};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
 use object_store::ObjectStoreExt;
 use serde_json::json;
 use std::collections::HashSet;
@@ -47,20 +48,38 @@ impl Checkpoints {
         let Some(table) = load(path).await? else { return Ok(()) };
         if self.is_stream {
             create_small(&table, version).await?;
+            sync(path, version)?;
         } else {
-            checkpoints::create_checkpoint(&table, None).await?;
+            create_full(&table, path).await?;
             if self.is_asked(version) && table.snapshot()?.table_config().enable_expired_log_cleanup() {
                 check_retention(&table)?;
                 checkpoints::cleanup_metadata(&table, None).await?;
             }
         }
         let Some(old) = version.checked_sub(SHORT_AGE).filter(|old| !self.is_asked(*old)) else { return Ok(()) };
-        // If the log begins with it, later versions need it.
-        if table.log_store().object_store(None).head(&entry_name(old.saturating_sub(1)).into()).await.is_ok() {
+        // Later versions need it if nothing earlier can replace it: the log may begin with it, and an erasure deletes earlier checkpoints.
+        let base = (old - old % self.interval).checked_sub(1).map_or_else(|| entry_name(0), checkpoint_name);
+        if table.log_store().object_store(None).head(&base.into()).await.is_ok() {
             delete(&table, vec![checkpoint_name(old)]).await?;
         }
         Ok(())
     }
+}
+
+/// Writes a checkpoint of the version that `table` has loaded.
+pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<()> {
+    checkpoints::create_checkpoint(table, None).await?;
+    sync(path, table.snapshot()?.version())
+}
+
+/// The library does not sync local files, and a table cannot be opened if its last checkpoint is empty.
+fn sync(table: &Path, version: u64) -> DeltaResult<()> {
+    if address(table).is_some() {
+        return Ok(());
+    }
+    let written = [checkpoint_name(version), "_delta_log/_last_checkpoint".to_owned()];
+    let synced = written.iter().try_for_each(|name| std::fs::File::options().append(true).open(table.join(name))?.sync_all());
+    synced.and_then(|()| sync_directory(&table.join("_delta_log"))).map_err(|error| DeltaTableError::generic(error.to_string()))
 }
 
 /// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect millions.

@@ -1,5 +1,6 @@
 //! Removes rows for good: from the newest version, from the files of earlier ones, and from the statistics in the log.
 
+use super::checkpoint::create_full;
 use super::commit::{Change, Purpose};
 use super::data_file::NewFile;
 use super::old_files::{ListedFile, OldFile, list};
@@ -9,16 +10,15 @@ use super::upkeep::ExistingTable;
 use super::{ACCESS, vacuum};
 use crate::blocking::block_on;
 use crate::connector::Connectors;
-use crate::delta::{actions, address, load};
+use crate::delta::{actions, address, entry_name, load};
 use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::hive;
-use crate::sink::path::sync_directory;
 use crate::sink::staging::Staging;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{FieldRef, Schema};
-use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use serde_json::{Value, json};
@@ -151,15 +151,9 @@ impl ExistingTable {
         let is_earlier = |version: &str| version.parse::<u64>().is_ok_and(|version| version < newest);
         let earlier = log().filter(|(_, (version, kind))| kind.starts_with("checkpoint.") && is_earlier(version));
         let earlier: Vec<String> = earlier.map(|(path, _)| path.clone()).collect();
-        if !earlier.is_empty() && (has_forgotten || !files.is_empty()) {
-            checkpoints::create_checkpoint(&table, None).await?;
-            if address(&self.table.path).is_none() {
-                // The log may not have the first entries any more, so the table would be lost without it.
-                let log = self.table.path.join(LOG);
-                let written = [format!("{newest:020}.checkpoint.parquet"), "_last_checkpoint".to_owned()];
-                let synced = written.iter().try_for_each(|name| std::fs::File::options().append(true).open(log.join(name))?.sync_all());
-                synced.and_then(|()| sync_directory(&log)).map_err(|error| DeltaTableError::generic(error.to_string()))?;
-            }
+        // A killed erasure may have changed the entries already. A complete log does not need its checkpoints, so they go in any case.
+        if !earlier.is_empty() && (has_forgotten || !files.is_empty() || stored.contains(&entry_name(0))) {
+            create_full(&table, &self.table.path).await?;
             vacuum::delete(&table, earlier).await?;
         }
         vacuum::delete(&table, files.iter().cloned().collect()).await?;

@@ -235,6 +235,12 @@ fn a_table_has_a_recent_checkpoint_and_loses_the_old_ones_that_it_has_not_asked_
     let has_checkpoint = |version: &u64| root.path().join(format!("t/_delta_log/{version:020}.checkpoint.parquet")).exists();
     assert_eq!((0..120).filter(has_checkpoint).collect::<Vec<_>>(), [29, 39, 49, 59, 69, 79, 89, 99, 109, 119]);
     assert_eq!(ids(&read(&root.path().join("t"))), (0..120).collect::<Vec<_>>());
+    // Without the first entry and the earlier checkpoints, this one is the only way to the versions from 29 on.
+    std::fs::remove_file(root.path().join("t/_delta_log/00000000000000000000.json")).unwrap();
+    for id in 120..130 {
+        write(&appending(root.path(), &location), &[rows(id, id + 1)]);
+    }
+    assert!(has_checkpoint(&29) && has_checkpoint(&129));
 }
 
 #[test]
