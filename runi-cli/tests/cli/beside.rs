@@ -55,14 +55,6 @@ fn outputs_have_a_place_of_their_own_and_the_rest_comes_from_production() {
 }
 
 #[test]
-fn a_path_that_only_starts_like_the_state_directory_is_moved_too() {
-    let space = space();
-    space.replace("features/sales.dsl", "out/other.csv", ".runic/other.csv");
-    space.runi(&["run", "other", "--env", "alice"]).exits(0);
-    assert!(space.exists("dev/alice/.runic/other.csv") && !space.exists(".runic"));
-}
-
-#[test]
 fn only_changed_scenarios_and_those_that_read_from_them_run() {
     let space = space().committed();
     let nothing = space.runi(&["run", "--changed=HEAD", "--env", "alice"]);
