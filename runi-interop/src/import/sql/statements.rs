@@ -16,7 +16,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 const LONGEST_CHAIN: usize = 1_000;
 
 /// Parses all statements. A statement that cannot be parsed is a loss. Also returns the first error, if a table may be missing because of
-/// it. It matters only if there is no other table.
+/// it. The caller reports this error only if it finds no other table.
 ///
 /// # Errors
 /// A limit is exceeded.
