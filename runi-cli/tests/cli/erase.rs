@@ -161,6 +161,25 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
 }
 
 #[test]
+fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() {
+    let space = shop("");
+    let checkpoint = |version: u64| format!("out/customers/_delta_log/{version:020}.checkpoint.parquet");
+    while !space.exists(&checkpoint(9)) {
+        space.runi(&["run", "customers"]).exits(0);
+    }
+    let with_ann = space.bytes(&checkpoint(9));
+    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.write(&checkpoint(9), with_ann);
+    std::fs::remove_file(space.root().join("out/customers/_delta_log/00000000000000000000.json")).unwrap();
+    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    assert!(!space.exists(&checkpoint(9)));
+
+    space.runi(&["run", "customers"]).exits(0);
+    space.runi(&["erase", "Customer.email=nobody@example.com", "--yes"]);
+    assert!(space.exists(&checkpoint(10)));
+}
+
+#[test]
 fn readers_of_a_changed_output_add_no_row_twice() {
     let reader = |name: &str, source: &str| {
         format!(
@@ -343,4 +362,67 @@ fn a_hash_of_another_spelling_is_reported() {
     erase("Readable.email=ann@example.com").exits(1).stdout_has(&["exactly as the source had it"]).stderr_has(&["no place has this value"]);
     erase("Readable.email=Ann@example.com").exits(0);
     assert_eq!(space.text("out/hashed.csv"), "email\n");
+}
+
+/// A table with Ann, who has left its source.
+fn table_of(sink: &str) -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write("contracts/shop.contract", CONTRACTS);
+    let source = "@source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers";
+    space.write("features/shop.dsl", format!("Feature: Shop\n\nScenario: Customers\n  {source}\n  {sink}\n"));
+    for rows in ["7,ann@example.com,40,\n8,zed@example.com,50,\n", "7,ann@example.com,-1,\n"] {
+        space.write("in/customers.csv", format!("id,email,age,invited_by\n{rows}"));
+        space.runi(&["run"]).exits(0);
+    }
+    space.write("in/customers.csv", "id,email,age,invited_by\n9,eve@example.com,50,\n");
+    space
+}
+
+#[test]
+fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
+    let sink = "@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)";
+    let readable = "  id     int64   @required\n  email  string  @pii(email) @access(support)\n";
+    let erase = |file: &str, old: &str, new: &str| {
+        let space = table_of(sink);
+        space.replace(file, old, new);
+        space.runi(&["erase", ANN, "--yes"])
+    };
+    let space = table_of(sink);
+    space.replace("contracts/shop.contract", readable, "  id  int64  @required\n  email  string  @pii(email) @mask(hash)\n");
+    space.runi(&["run"]).exits(0);
+    space.runi(&["erase", ANN, "--yes"]).exits(0);
+    assert_eq!(column(&space, "out/customers", "id"), ["8", "9"]);
+    for fields in ["  id  int64  @required\n", "  id  int64  @required\n  email  string  @pii(email) @mask(redact)\n"] {
+        erase("contracts/shop.contract", readable, fields).exits(1).stdout_has(&["the person may be in the column `email`"]);
+    }
+    erase("features/shop.dsl", "as customers", "as people").exits(1).stdout_has(&["the person may be in the records of `customers`"]);
+}
+
+#[test]
+fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
+    let space = table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, partition=email)");
+    space.runi(&["run"]).exits(0);
+    space.runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"]).exits(0);
+    space.runi(&["erase", ANN, "--yes"]).exits(1).stdout_has(&["keeps the name of the person's partition"]);
+}
+
+#[test]
+fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
+    let step = "@step(name=Pick)\n    @do select id, age from customers\n    @then age < 45\n  @sink(type=csv, path=\"out/young.csv\")";
+    let space = table_of(&format!("@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)\n  {step}"));
+    assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then").len(), 1);
+    space.runi(&["erase", "Customer.email=zed@example.com", "--yes"]).exits(0);
+    assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then"), [""; 0]);
+}
+
+#[test]
+fn errors_about_partitions_do_not_have_their_values() {
+    let space = table_of("@sink(type=csv, path=\"out/customers\", contract=Readable, partition=email)");
+    space.write("out/customers/email=eve@example.com", "");
+    for email in ["eve@example.com".to_owned(), format!("eve{}@example.com", "e".repeat(300))] {
+        space.write("in/customers.csv", format!("id,email,age,invited_by\n9,{email},50,\n"));
+        let failed = space.runi(&["run"]);
+        assert!(failed.stderr.contains("email=") && !failed.stderr.contains("=eve"), "{}", failed.stderr);
+    }
 }

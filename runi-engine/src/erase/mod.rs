@@ -185,11 +185,9 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
         Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
-        Some(
-            "outputs that no scenario writes any more or that an earlier override has named, and free text that only mentions the person"
-                .to_owned(),
-        ),
-        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key`, or of another spelling".to_owned()),
+        Some("outputs that no scenario writes any more, or that other values of variables have named; `--var` names them".to_owned()),
+        Some("columns that no sink writes any more, except in Delta tables, and free text that only mentions the person".to_owned()),
+        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key` or mask, or of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),
     ];
     all.into_iter().flatten().collect()
@@ -223,7 +221,9 @@ impl Erasure<'_> {
         while !std::mem::replace(&mut is_done, true) {
             for (place, (known_then, search)) in places.iter().zip(&mut searches) {
                 let known = place.columns().map(|column| self.person.values(column.role.identifier).count()).sum();
-                if known == 0 || known_then.replace(known) == Some(known) {
+                // A table keeps the columns that its sink has lost.
+                let is_table = place.report.kind == PlaceKind::Output && place.location.format == Format::Delta;
+                if known == 0 && !is_table || known_then.replace(known) == Some(known) {
                     continue;
                 }
                 *search = self.sift(place, &|store, sieve| store.search(sieve));
@@ -297,6 +297,10 @@ impl Erasure<'_> {
         }
         if seen.has_unreadable {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
+        }
+        if place.report.kind != PlaceKind::Source {
+            let why = "which no scenario writes like this any more; undo that change and erase again, or check these rows yourself";
+            problems.extend(seen.outdated.iter().map(|part| format!("the person may be in {part}, {why}")));
         }
         if found.is_in_paths {
             problems.push(

@@ -48,11 +48,12 @@ impl Person<'_> {
             let known = self.values(column.role.identifier).filter(|known| known.keyed == *done);
             let (origins, mut values): (Vec<&Known>, Vec<String>) =
                 known.flat_map(|known| spelled(&known.text).into_iter().map(move |text| (known, text))).unzip();
-            for keyed in rest {
-                values = hashed(&values, keyed, options)?;
-            }
-            for (text, known) in values.into_iter().zip(origins) {
-                texts.entry(text).or_default().push(known.clone());
+            // Rows that are older than a mask have the value without it.
+            for keyed in std::iter::once(None).chain(rest.iter().map(Some)) {
+                values = keyed.map_or_else(|| Ok(values.clone()), |keyed| hashed(&values, keyed, options))?;
+                for (text, known) in values.iter().zip(&origins) {
+                    texts.entry(text.clone()).or_default().push((*known).clone());
+                }
             }
         }
         Ok(texts)

@@ -31,6 +31,8 @@ pub(super) struct Layout {
     pub(super) others: BTreeSet<String>,
     /// [`Roles::joined`], if a column comes from a join.
     pub(super) joined: Option<String>,
+    /// The columns whose values the lineage explains. A table can have others from earlier versions of its sink.
+    pub(super) explained: BTreeSet<String>,
 }
 
 /// The layouts of a quarantine by scenario and stage. Other places have one, with empty names.
@@ -129,6 +131,7 @@ fn layout<'n>(
     let mut layout = Layout::default();
     for (name, column, ids) in columns {
         layout.others.extend(roles.of_others.iter().filter(|(_, theirs)| !theirs.is_disjoint(&ids)).map(|(name, _)| name.clone()));
+        layout.explained.extend(column.form.is_some().then(|| name.clone()));
         let (Some(role), Some(form)) = (role(&ids, &column), column.form) else { continue };
         let is_email = roles.identifiers.get(role.identifier).is_some_and(|identifier| identifier.is_email);
         let is_loose = is_email || column.flow.is_cleaned || !roles.untidy.is_disjoint(&ids);
@@ -151,7 +154,7 @@ fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
     };
     let mut found = BTreeMap::new();
     for (node, flows) in pipeline.nodes.iter().zip(traced) {
-        found.insert(format!("{}:checks", node.name), of(flows));
+        found.extend(["checks", "then", "contract"].map(|part| (format!("{}:{part}", node.name), of(flows))));
         // A record can have the columns from before a step, and a file the earlier names of fields.
         let mut all = flows.clone();
         match &node.kind {
@@ -165,12 +168,11 @@ fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
         found.insert(node.name.clone(), of(&all));
     }
     found.extend(pipeline.sinks.iter().filter_map(|sink| Some((format!("sink:{}", sink.name), of(traced.get(sink.input.index())?)))));
-    found.retain(|_, layout| !layout.columns.is_empty());
     found.into_iter().map(|(stage, layout)| ((pipeline.scenario.clone(), stage), layout)).collect()
 }
 
 fn add_quarantines<'a>(places: &mut Vec<Place<'a>>, project: &str, pipeline: &'a Pipeline, layouts: &Layouts) {
-    if layouts.is_empty() {
+    if layouts.values().all(|layout| layout.columns.is_empty()) {
         return;
     }
     let declared =

@@ -26,6 +26,8 @@ pub struct Sieve {
     is_quarantine: bool,
     /// The texts that are searched in records which could not be read, in lower case.
     in_raw_text: Vec<String>,
+    /// For a subject that is not an email address: the name of its field, and its values.
+    in_field: (String, Vec<String>),
     interrupt: Arc<AtomicBool>,
     pub(super) seen: Seen,
 }
@@ -45,6 +47,8 @@ pub(super) struct Seen {
     pub(super) has_stranger: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
+    /// The columns and stages with the person that the scenarios do not have any more, as phrases.
+    pub(super) outdated: BTreeSet<String>,
 }
 
 /// One bit for each row.
@@ -96,7 +100,9 @@ impl Sieve {
         let is_email = person.identifiers.get(SUBJECT).is_some_and(|subject| subject.is_email);
         let in_raw_text = person.values(SUBJECT).filter(|_| is_email).map(|known| known.text.trim().to_lowercase()).collect();
         let is_quarantine = place.report.kind == PlaceKind::Quarantine;
-        Ok(Self { layouts, is_quarantine, in_raw_text, interrupt: Arc::clone(&options.interrupt), seen: Seen::default() })
+        let field = person.identifiers.get(SUBJECT).and_then(|subject| subject.name.rsplit('.').next()).unwrap_or_default();
+        let in_field = (field.to_owned(), person.values(SUBJECT).map(|known| known.text.clone()).collect());
+        Ok(Self { layouts, is_quarantine, in_raw_text, in_field, interrupt: Arc::clone(&options.interrupt), seen: Seen::default() })
     }
 
     /// Whether [`Sieve::sift`] looks at a column.
@@ -104,6 +110,12 @@ impl Sieve {
     pub fn needs(&self, name: &str) -> bool {
         let mut tests = self.layouts.values().flat_map(|tests| &tests.tests);
         if self.is_quarantine { OF_QUARANTINES.contains(&name) } else { tests.any(|test| test.column.name == name) }
+    }
+
+    /// Whether a stored column may have the subject although no sink writes it like this any more. [`Sieve::sift`] only reports such cells.
+    pub(crate) fn suspects(&self, name: &str) -> bool {
+        let may_have = !self.in_raw_text.is_empty() || self.in_field.0 == name;
+        may_have && !self.is_quarantine && self.layouts.values().all(|tests| !tests.layout.explained.contains(name))
     }
 
     /// The names of the columns that [`Sieve::sift`] looks at in a table.
@@ -137,19 +149,34 @@ impl Sieve {
                 }
             });
         }
+        for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            let others = verdicts.iter().enumerate().filter(|(_, verdict)| **verdict != Verdict::Own);
+            let mut cells = others.filter_map(|(row, _)| canonical::text(column, row).ok().flatten());
+            if self.suspects(field.name())
+                && cells.any(|text| self.in_field.1.contains(&text) || self.in_raw_text.contains(&text.trim().to_lowercase()))
+            {
+                self.seen.outdated.insert(format!("the column `{}`", field.name()));
+            }
+        }
         let rows = |wanted: Verdict| verdicts.iter().map(|verdict| *verdict == wanted).collect();
         Ok(Sifted { own: rows(Verdict::Own), shared: rows(Verdict::Shared) })
     }
 
     fn judge_record(&mut self, name: &(String, String), record: &str) -> Verdict {
         let cells = json_records(record).ok().and_then(|records| records.into_iter().next()).unwrap_or_default();
-        let verdict = self.layouts.get(name).map_or(Verdict::Other, |tests| {
+        let judge = |tests: &Tests, seen: &mut Seen| {
             let cell = |test: &Test| {
                 let text = cells.iter().find(|(name, _)| *name == test.column.name)?.1.clone().filter(|text| text != HIDDEN)?;
                 if test.key.is_none() && test.column.form.keyed.is_empty() { canonical_text(&test.ty, &text) } else { Some(text) }
             };
-            tests.judge(tests.tests.iter().map(cell).collect(), false, &mut self.seen)
-        });
+            tests.judge(tests.tests.iter().map(cell).collect(), false, seen)
+        };
+        let verdict = self.layouts.get(name).map_or(Verdict::Other, |tests| judge(tests, &mut self.seen));
+        // The stage may have another name now.
+        let mut alike = self.layouts.iter().filter(|((scenario, _), _)| *scenario == name.0);
+        if !self.layouts.contains_key(name) && alike.any(|(_, tests)| judge(tests, &mut Seen::default()) != Verdict::Other) {
+            self.seen.outdated.insert(format!("the records of `{}` in `{}`", name.1, name.0));
+        }
         // In an invalid record, the address may be in any cell.
         let has_address = || cells.iter().filter_map(|(_, text)| text.as_deref()).any(|text| self.has_address(text));
         match (verdict, cells.as_slice()) {

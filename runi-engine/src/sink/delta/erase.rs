@@ -10,7 +10,7 @@ use super::upkeep::ExistingTable;
 use super::{ACCESS, vacuum};
 use crate::blocking::block_on;
 use crate::connector::Connectors;
-use crate::delta::{actions, address, entry_name, load};
+use crate::delta::{actions, address, load};
 use crate::erase::{Found, Sieve};
 use crate::error::EngineError;
 use crate::hive;
@@ -93,8 +93,16 @@ impl ExistingTable {
         for file in self.table.old_files(files)? {
             let of_partition = columns.fields().iter().filter(|field| file.partition.has(field.name()));
             let (own, mut whole) = (file.schema(), file.clone());
-            let fields: Vec<FieldRef> =
-                own.fields().iter().chain(of_partition).filter(|field| sieve.needs(field.name())).cloned().collect();
+            let fields: Vec<FieldRef> = own
+                .fields()
+                .iter()
+                .chain(of_partition)
+                .filter(|field| sieve.needs(field.name()) || sieve.suspects(field.name()))
+                .cloned()
+                .collect();
+            if fields.is_empty() {
+                continue;
+            }
             let failed = |error: crate::sink::encode::EncodeError| error.at(&self.table.sink, &self.table.path);
             let (is_current, mut rows) = (current.contains(&file.name), BooleanBufferBuilder::new(file.stored_rows()));
             whole.deleted = Arc::default();
@@ -110,9 +118,15 @@ impl ExistingTable {
             }
             let rows = rows.finish();
             if rows.count_set_bits() > 0 {
-                let is_named = is_named(&file, sieve)?;
+                let is_named = is_named(file.partition.0.iter().cloned(), sieve)?;
                 found.is_in_paths |= is_named;
                 hits.push(Hit { file, rows, is_current, is_named });
+            }
+        }
+        // The log also has the partitions of files that are gone.
+        if state.metadata().partition_columns().iter().any(|name| sieve.needs(name)) {
+            for directory in self.table.wait(directories_in_log(table))? {
+                found.is_in_paths |= is_named(hive::values(&directory), sieve)?;
             }
         }
         Ok((hits, found))
@@ -143,16 +157,25 @@ impl ExistingTable {
         let stored: BTreeSet<String> = objects(&table).await?.iter().map(|object| object.location.to_string()).collect();
         let is_gone = |name: &String| !current.contains(name) && (files.contains(name) || !stored.contains(name));
         let log = || stored.iter().filter_map(|path| Some((path, path.strip_prefix(LOG)?.split_once('.')?)));
-        let mut has_forgotten = false;
+        let (mut has_forgotten, mut last_removal) = (false, 0);
         for version in log().filter(|(_, (_, kind))| *kind == "json").filter_map(|(_, (version, _))| version.parse().ok()) {
-            has_forgotten |= self.forget(&table, version, &is_gone).await?;
+            let Some(entry) = table.log_store().read_commit_entry(version).await? else { continue };
+            let all = actions(&entry, version)?;
+            if all.iter().filter_map(|action| action.get("remove")).any(|file| name_of(file).is_ok_and(|name| is_gone(&name))) {
+                last_removal = version;
+            }
+            has_forgotten |= self.forget(&table, version, all, &is_gone).await?;
         }
-        let newest = table.snapshot()?.version();
-        let is_earlier = |version: &str| version.parse::<u64>().is_ok_and(|version| version < newest);
-        let earlier = log().filter(|(_, (version, kind))| kind.starts_with("checkpoint.") && is_earlier(version));
-        let earlier: Vec<String> = earlier.map(|(path, _)| path.clone()).collect();
-        // A killed erasure may have changed the entries already. A complete log does not need its checkpoints, so they go in any case.
-        if !earlier.is_empty() && (has_forgotten || !files.is_empty() || stored.contains(&entry_name(0))) {
+        let checkpoints_before = |end: u64| -> Vec<String> {
+            let is_earlier = |version: &str| version.parse::<u64>().is_ok_and(|version| version < end);
+            log()
+                .filter(|(_, (version, kind))| kind.starts_with("checkpoint.") && is_earlier(version))
+                .map(|(path, _)| path.clone())
+                .collect()
+        };
+        let earlier = checkpoints_before(table.snapshot()?.version());
+        // A checkpoint can have values that no entry has any more: the entry may have expired, or a killed erasure may have changed it.
+        if !earlier.is_empty() && (has_forgotten || !files.is_empty() || !checkpoints_before(last_removal).is_empty()) {
             create_full(&table, &self.table.path).await?;
             vacuum::delete(&table, earlier).await?;
         }
@@ -167,16 +190,20 @@ impl ExistingTable {
     }
 
     /// Leaves only the number of rows in the statistics of files that are gone. Returns whether the entry has changed.
-    async fn forget(&self, table: &DeltaTable, version: u64, is_gone: &(dyn Fn(&String) -> bool + Sync)) -> DeltaResult<bool> {
-        let Some(entry) = table.log_store().read_commit_entry(version).await? else { return Ok(false) };
-        let (mut all, mut has_changed) = (actions(&entry, version)?, false);
+    async fn forget(
+        &self,
+        table: &DeltaTable,
+        version: u64,
+        mut all: Vec<Value>,
+        is_gone: &(dyn Fn(&String) -> bool + Sync),
+    ) -> DeltaResult<bool> {
+        let mut has_changed = false;
         for file in all.iter_mut().filter_map(Value::as_object_mut).flat_map(|action| action.values_mut()) {
             let Some(stats) = file.get("stats").and_then(Value::as_str).and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
                 continue;
             };
-            let named: deltalake_core::kernel::Remove = serde_json::from_value(json!({ "path": file.get("path"), "dataChange": true }))?;
-            let count = json!({ "numRecords": stats.get("numRecords") });
-            if let Some(text) = file.get_mut("stats").filter(|_| stats != count && is_gone(&named.path)) {
+            let (name, count) = (name_of(file)?, json!({ "numRecords": stats.get("numRecords") }));
+            if let Some(text) = file.get_mut("stats").filter(|_| stats != count && is_gone(&name)) {
                 (*text, has_changed) = (count.to_string().into(), true);
             }
         }
@@ -199,6 +226,11 @@ impl ExistingTable {
     }
 }
 
+/// The decoded path of the file that an action adds or removes.
+fn name_of(file: &Value) -> serde_json::Result<String> {
+    Ok(serde_json::from_value::<deltalake_core::kernel::Remove>(json!({ "path": file.get("path"), "dataChange": true }))?.path)
+}
+
 async fn objects(table: &DeltaTable) -> DeltaResult<Vec<ObjectMeta>> {
     Ok(table.log_store().object_store(None).list(None).try_collect().await?)
 }
@@ -207,8 +239,22 @@ fn is_data_file(name: &str) -> bool {
     name.ends_with(".parquet") && name.split('/').all(|part| !part.starts_with(['.', '_']) || part.contains('='))
 }
 
-fn is_named(file: &OldFile, sieve: &mut Sieve) -> Result<bool, EngineError> {
-    let columns = file.partition.0.iter().map(|(name, value)| (name, Arc::new(StringArray::from(vec![value.clone()])) as ArrayRef));
+/// Each has a `/` at its end.
+async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>> {
+    let mut directories = BTreeSet::new();
+    for object in objects(table).await? {
+        let Some(version) = object.location.as_ref().strip_prefix(LOG).and_then(|name| name.strip_suffix(".json")?.parse().ok()) else {
+            continue;
+        };
+        let all = actions(&table.log_store().read_commit_entry(version).await?.unwrap_or_default(), version)?;
+        let names = all.iter().filter_map(|action| name_of(action.get("add").or(action.get("remove"))?).ok());
+        directories.extend(names.filter_map(|name| Some(format!("{}/", name.rsplit_once('/')?.0))));
+    }
+    Ok(directories)
+}
+
+fn is_named(partition: impl Iterator<Item = (String, Option<String>)>, sieve: &mut Sieve) -> Result<bool, EngineError> {
+    let columns = partition.map(|(name, value)| (name, Arc::new(StringArray::from(vec![value])) as ArrayRef));
     // A table without partitions has no such batch.
     RecordBatch::try_from_iter(columns).map_or(Ok(false), |batch| Ok(sieve.sift(&batch)?.own.count_set_bits() > 0))
 }
