@@ -104,9 +104,16 @@ impl Places {
             add(Path::new(outputs), true)?;
         }
         // Each scenario has its own state. Otherwise it could read what others have quarantined, and would complete their unfinished runs.
-        let state = state(root, &pipeline.cluster_state(&run.workspace), root, "")?;
+        let mut states = vec![state(root, &pipeline.cluster_state(&run.workspace), root, "")?];
+        // Another directory has the state of other herds, or can get it during the run. An empty directory covers it.
+        for base in allowed.iter().filter(|base| *base != root && found.keys().any(|shown| base.starts_with(shown))) {
+            let hidden = base.join(runi_state::DIRECTORY);
+            if std::fs::create_dir(&hidden).is_ok() || hidden.is_dir() {
+                states.push(Mount { writable: false, ..state(root, "empty", base, "")? });
+            }
+        }
         let mount = |(target, (base, path, writable)): (PathBuf, (PathBuf, PathBuf, bool))| Mount { target, base, path, writable };
-        Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).chain([state]).collect(), untold: Vec::new(), inputs })
+        Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).chain(states).collect(), untold: Vec::new(), inputs })
     }
 
     /// The same for an erasure: the files of all scenarios of its herd. It has a state of its own, with theirs in it.
@@ -135,7 +142,8 @@ impl Places {
         states.insert(state(&root, &directory_of(run, "erasures", &run.herd), &root, "")?);
         // One scenario reads what another one writes. A file cannot be replaced while it has a mount of its own.
         let written: BTreeSet<PathBuf> = data.iter().filter(|mount| mount.writable).map(|mount| mount.target.clone()).collect();
-        data.retain(|mount| !mount.target.ancestors().skip(usize::from(mount.writable)).any(|path| written.contains(path)));
+        let is_shown = |mount: &Mount| mount.target.ancestors().skip(usize::from(mount.writable)).any(|path| written.contains(path));
+        data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_shown(mount));
         Ok(Self { root, mounts: data.into_iter().chain(states).collect(), untold, inputs: Vec::new() })
     }
 }
@@ -203,7 +211,9 @@ mod tests {
     #[test]
     fn a_scenario_cannot_read_what_only_its_slice_has() {
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDirectory { herd: None, path: directory.path().to_owned() };
+        let (own, shared) = (directory.path().join("own"), directory.path().join("shared"));
+        let data = [(Some(String::new()), &own), (None, &shared)].map(|(herd, path)| DataDirectory { herd, path: path.clone() });
+        data.iter().for_each(|data| std::fs::create_dir(&data.path).unwrap());
         let read = |path: &str| {
             let source =
                 serde_json::json!({ "source": { "location": { "path": path, "format": { "type": "parquet" } }, "contract": null } });
@@ -212,9 +222,11 @@ mod tests {
             });
             let nodes = vec![serde_json::from_value(node).unwrap()];
             let pipeline = Pipeline { nodes, ..Pipeline::new("a", Origin::default(), "dev") };
-            Places::of(&pipeline, &Run::default(), "", std::slice::from_ref(&data)).map(|places| places.mounts.len())
+            Places::of(&pipeline, &Run::default(), "", &data).map(|places| places.mounts)
         };
-        assert_eq!(read("data/missing.csv"), Ok(1));
+        assert_eq!(read("data/missing.csv").unwrap().len(), 1);
+        let cover = Mount { target: shared.join(".runi"), base: own, path: ".runi/empty".into(), writable: false };
+        assert!(read("../shared/*/*.jsonl").unwrap().contains(&cover));
         for hidden in ["/run/token", "/state/runi/key", "../../run/token"] {
             assert!(read(hidden).unwrap_err().contains("cannot use"), "{hidden}");
         }

@@ -94,9 +94,9 @@ pub(crate) fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) ->
 fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
     let address = alert.is_webhook();
     let result = if address { post(&alert.target, payload) } else { append(root, &alert.target, payload) };
-    // The query of a URL often contains a token.
-    let shown = if address { alert.target.split('?').next().unwrap_or_default() } else { &alert.target };
-    AlertRecord { on: payload.on.to_owned(), target: shown.to_owned(), error: result.err() }
+    // The user, the path and the query of a webhook often contain a token.
+    let origin = || url::Url::parse(&alert.target).map(|url| url.origin().ascii_serialization()).unwrap_or_default();
+    AlertRecord { on: payload.on.to_owned(), target: if address { origin() } else { alert.target.clone() }, error: result.err() }
 }
 
 fn post(address: &str, payload: &Alert<'_>) -> Result<(), String> {

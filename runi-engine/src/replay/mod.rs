@@ -92,7 +92,7 @@ impl<'a> Replay<'a> {
             let in_a_step = self.pipeline.raw_quarantine && self.pipeline.nodes.iter().any(|node| node.sensitive.contains(name));
             in_a_step || self.privacy.hides(&record.source, name)
         };
-        let mut masked = record.clone();
+        let mut masked = Waiting { file: self.privacy.shown_path(&record.source, &record.file).into_owned(), ..record.clone() };
         for (at, (name, text)) in masked.record.iter_mut().enumerate() {
             if is_sensitive(name)
                 && text.replace(HIDDEN.to_owned()).as_deref() != Some(HIDDEN)

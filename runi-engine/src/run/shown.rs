@@ -38,7 +38,9 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
             EngineError::NoInput { nearest: nearest.filter(is_open), source_name, pattern }
         }
         EngineError::Io { action, path, source } => {
-            let path = path.to_str().map(|path| privacy.shown_text(path).into_owned().into()).unwrap_or(path);
+            // The last name can be that of a directory, too.
+            let path =
+                path.to_str().and_then(|path| Some(privacy.shown_text(&format!("{path}/")).strip_suffix('/')?.into())).unwrap_or(path);
             EngineError::Io { action, path, source }
         }
         EngineError::Engine { context, message } => {

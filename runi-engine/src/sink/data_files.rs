@@ -182,8 +182,9 @@ impl DataFiles {
     fn check_name(&self, partition: &Partition) -> Result<(), EngineError> {
         let directories = partition.directory();
         let Some(directory) = directories.split('/').find(|directory| directory.len() > MAX_NAME) else { return Ok(()) };
-        let start: String = directory.chars().take(40).collect();
-        let why = format!("a partition would be the directory `{start}…`, whose name is too long; use a column with shorter values");
+        // The value may be sensitive.
+        let column = directory.split('=').next().unwrap_or_default();
+        let why = format!("a partition would be the directory `{column}=…`, whose name is too long; use a column with shorter values");
         Err(EngineError::sink(&self.sink, why))
     }
 

@@ -106,10 +106,8 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
 /// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract declares.
 fn reads_state(path: &str, links: &dyn Links) -> bool {
     let start = if is_glob(path) { literal_prefix(path).rsplit_once('/').map_or("", |(dir, _)| dir) } else { path };
-    let real = fold_case(&links.resolve(start));
-    let first: &str = if start.is_empty() { path } else { &real };
-    let first = first.split('/').next().unwrap_or_default();
-    first.starts_with('.') && matcher(first).is_some_and(|first| first.is_match(runi_state::DIRECTORY))
+    let is_state = |name: &str| name.starts_with('.') && matcher(&fold_case(name)).is_some_and(|name| name.is_match(runi_state::DIRECTORY));
+    links.resolve(start).split('/').chain(path.get(start.len()..).unwrap_or_default().split('/')).any(is_state)
 }
 
 /// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file in one of its Delta tables.

@@ -377,6 +377,7 @@ fn the_state_of_runi_is_no_source() {
         (".runi/quarantine/first/*.jsonl", &["E0615"][..]),
         ("./.RUNI/quarantine/first/a.jsonl", &["E0615"]),
         (".r*/quarantine/first/a.jsonl", &["E0615"]),
+        ("data/**/.run[i]/**/*.jsonl", &["E0615"]),
         ("data/*.jsonl", &[]),
     ] {
         let feature = format!(

@@ -124,11 +124,14 @@ Scenario: copy
 fn a_mended_record_arrives_once() {
     let scenario = r#"@herd(team)
 Scenario: load
-  @source(type=csv, path="in/*.csv", contract=Customer, since=last) as customers
+  @source(type=csv, path="in/*/*.csv", contract=Customer, since=last) as customers
   @sink(type=delta, path="out/all", contract=Hashed, mode=append)
 "#;
     let space = shop(scenario, "1,bob@example.com,30\n2,bob@example.com,-1\n3,cy@example.com,-2\n");
     space.write("herds/team.herd", format!("{ROLES}[permissions]\nraw_quarantine = true\n"));
+    let file = space.files("in").into_iter().next().unwrap();
+    space.write("in/owner=dee@example.com/a.csv", space.bytes(&file));
+    std::fs::remove_file(space.path(&file)).unwrap();
     let root = space.root();
     let cluster = start(root);
     let command = "replay load --cluster --workspace shop --env dev";

@@ -16,7 +16,7 @@ fn fixture(target: &str) -> Fixture {
 #[test]
 fn a_webhook_gets_counts_and_no_values() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("http://{}/hook?token=hidden", listener.local_addr().unwrap());
+    let address = format!("http://hidden:hidden@{}/hidden?token=hidden", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || {
         let mut bodies = Vec::new();
         // There is one alert for `quality` and one for `invalid`. The first one is sent again after its failure.
