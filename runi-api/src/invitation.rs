@@ -78,7 +78,7 @@ impl FromStr for Invitation {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        read(JOIN, text).ok_or("use the whole text that `runi cluster token` prints")
+        read(JOIN, text).ok_or("use the whole text that `runi cluster token` prints, or an existing file with it")
     }
 }
 

@@ -23,8 +23,9 @@ pub(crate) struct Cluster {
     login: RefCell<Login>,
 }
 
-/// How long a member may take for its first answer. A machine can accept connections although its programs do not run.
-const ANSWER: Duration = Duration::from_secs(3);
+/// How long a member may take for its first answer. A machine can accept connections although its programs do not run. A member
+/// waits 3 s before it says that the cluster has no leader.
+const ANSWER: Duration = Duration::from_secs(4);
 /// How long a call is repeated while the cluster elects a leader.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -255,7 +256,7 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
         _ if message.contains("leader") => CommandError::environment(message).hint("start the other members again"),
         _ => {
             let message = format!("the cluster at `{address}` does not answer: {message}");
-            CommandError::environment(message).hint("start it again with `runi up`")
+            CommandError::environment(message).hint("start it again with `runi up` and the same options as before, above all `--state` and `--data`")
         }
     }
 }

@@ -246,6 +246,11 @@ impl Server {
         if barn.get(records::KEYS)?.is_some_and(|known| known.value != fingerprint.as_bytes()) {
             return Err(incomplete(directory, &format!("`{}` or `authority.key` is damaged", vault::FILE)));
         }
+        // Only a cluster that is restored from a backup begins with a policy.
+        let is_new = founds && barn.get(records::POLICY)?.is_none();
+        if founds && !is_new {
+            barn.compact().await?;
+        }
         let cluster = Cluster {
             barn,
             agents: Arc::new(Agents::default()),
@@ -266,7 +271,6 @@ impl Server {
         tokio::spawn(async move { server::serve(listener, served, limits, certify).await });
         tokio::spawn(cluster.barn.clone().watch_disks());
         tokio::spawn(cluster.barn.clone().expire_leases());
-        let mut is_new = false;
         if founds {
             cluster.barn.wait_for_leader(START).await?;
             let known = encode(&KnownMachine { member: Some(member), serial: machine.serial.clone(), ..KnownMachine::default() })?;
@@ -274,8 +278,6 @@ impl Server {
                 .put(format!("{}{}", records::MACHINES, machine.name), known)
                 .put(records::KEYS, fingerprint)
                 .put(records::ISSUER, format!("https://{address}"));
-            // A cluster that is restored from a backup has one.
-            is_new = cluster.barn.get(records::POLICY)?.is_none();
             if is_new {
                 first = first.put(records::POLICY, POLICY);
             }

@@ -134,6 +134,9 @@ impl ClusterCommand {
                 shell.status(Tone::Good, "Restored", &format!("`{}`; `runi up --state {0}` starts the cluster", directory.display()));
                 shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
                 shell.help("revoke and set again what has changed since; with an earlier key for masks, tables would get other hashes");
+                shell.help(
+                    "stop all old machines first, because their streams go on; if the address changes, start agents with a new `--join`",
+                );
             }
             Self::Join(args) => {
                 let (directory, name) = (args.machine.directory(global)?, args.machine.name());

@@ -197,6 +197,19 @@ impl Barn {
         wait.metrics(|metrics| metrics.current_leader.is_some(), "a leader").await.map(drop).map_err(BarnError::unavailable)
     }
 
+    /// Replaces the log by a copy of the state. Members that join get this copy, and with it what has never been in the log.
+    ///
+    /// # Errors
+    /// When this member stops.
+    pub(crate) async fn compact(&self) -> Result<(), BarnError> {
+        let (trigger, wait) = (self.raft.trigger(), self.raft.wait(None));
+        let applied = wait.applied_index_at_least(Some(1), "the first entries").await.map_err(BarnError::unavailable)?.last_applied;
+        trigger.snapshot().await.map_err(other)?;
+        wait.metrics(|metrics| metrics.snapshot >= applied, "a copy").await.map_err(BarnError::unavailable)?;
+        trigger.purge_log(applied.map_or(0, |applied| applied.index)).await.map_err(other)?;
+        wait.metrics(|metrics| metrics.purged >= applied, "a shorter log").await.map(drop).map_err(BarnError::unavailable)
+    }
+
     /// Waits until this member cannot take part any more, such as when its disk fails, and says why.
     pub(crate) async fn failure(&self) -> String {
         let mut metrics = self.raft.metrics();
@@ -307,7 +320,11 @@ impl Barn {
     /// When this member was removed.
     pub(crate) async fn announce(&self, identity: &Identity, address: &str, known: &[String]) -> Result<(), BarnError> {
         let mut wait = Duration::from_millis(100);
+        let mut earlier = self.members().addresses.remove(&self.id).filter(|earlier| earlier != address);
         loop {
+            if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
+                tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other members, or this one at `{earlier}` again");
+            }
             if self.members().addresses.get(&self.id).is_some_and(|known| known == address) && self.voters().contains(&self.id) {
                 return Ok(());
             }

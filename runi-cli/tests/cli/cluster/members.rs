@@ -22,12 +22,24 @@ fn earlier_versions_and_backups_bring_everything_back() {
     let before = cluster.text(root, &["runs", "--cluster"]).lines().count();
     cluster.kill("one");
     let (state, file) = (cluster.home.path().join("two"), backup.to_str().unwrap().to_owned());
-    cluster.text(root, &["cluster", "restore", &file, "--name", "two", "--state", state.to_str().unwrap()]);
+    let restored = cluster.run(root, &["cluster", "restore", &file, "--name", "two", "--state", state.to_str().unwrap()]);
+    assert!(restored.status.success() && errors(&restored).contains("warning: accounts, tokens and secrets are as they were"));
     cluster.add("two", root, &["up", "--listen", "127.0.0.1:0"]);
     assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), before);
     // The secrets can be read, too.
     cluster.text(root, &["trigger", "--wait"]);
     assert!(!cluster.text(root, &["cluster", "status"]).contains("one "));
+
+    // Members that join get all of this, although it has never been in the log.
+    for name in ["three", "four"] {
+        let token = cluster.text(root, &["cluster", "token"]);
+        cluster.add(name, root, &["up", "--listen", "127.0.0.1:0", "--join", token.trim()]);
+    }
+    let runs = cluster.text(root, &["runs", "--cluster"]).lines().count();
+    cluster.kill("two");
+    cluster.wait_for_leader(root, "two");
+    assert_eq!(cluster.text(root, &["runs", "--cluster"]).lines().count(), runs);
+    cluster.text(root, &["trigger", "--wait"]);
 }
 
 #[test]
