@@ -42,6 +42,7 @@ impl Agent {
             files: BTreeMap::from([(Path::new(STATE).join("runi").join("key"), vec![0; 32])]),
             arguments,
             steps: BTreeMap::new(),
+            written: Vec::new(),
             secrets: BTreeMap::new(),
         };
         let (mut child, _input) = spawn(self, slice, Stdio::piped()).await?;

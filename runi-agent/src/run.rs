@@ -295,6 +295,7 @@ fn slice(agent: &Agent, start: Start, run: &Run, archive: &Path, places: Places,
         files,
         arguments,
         steps: BTreeMap::new(),
+        written: start.written,
         secrets: start.secrets.into_iter().map(|(reference, value)| (reference, value.to_vec())).chain(request).collect(),
     }
 }

@@ -64,6 +64,7 @@ impl Step {
             files: BTreeMap::new(),
             arguments: Vec::new(),
             steps: BTreeMap::new(),
+            written: Vec::new(),
             secrets: BTreeMap::new(),
         };
         let socket = socket_path(agent, run, label);

@@ -13,6 +13,9 @@ use zeroize::Zeroizing;
 /// The request of the erasure or the replay that this slice is for.
 pub(crate) static JOB: OnceLock<Zeroizing<Vec<u8>>> = OnceLock::new();
 
+/// What the scenarios whose outputs this run reads have written last.
+pub(crate) static WRITTEN: OnceLock<Vec<String>> = OnceLock::new();
+
 static STEPS: OnceLock<BTreeMap<String, Vec<StepSlice>>> = OnceLock::new();
 
 /// The steps of this run that have slices of their own.
@@ -45,6 +48,7 @@ pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
         }
         let _ = STEPS.set(slice.steps.iter().map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect())).collect());
     }
+    let _ = WRITTEN.set(std::mem::take(&mut slice.written));
     let mut secrets = slice.take_secrets();
     if let Some(request) = secrets.remove(JOB_REQUEST) {
         let _ = JOB.set(request);

@@ -3,16 +3,20 @@
 use crate::barn::{Barn, BarnError, Entry, Transaction};
 use crate::cluster::encode;
 use crate::deployment::{Deployed, Deployment};
-use crate::records::{DELIVERED, RESULTS, from_json, json, message, scenario_path};
+use crate::records::{DELIVERED, RESULTS, WRITTEN, from_json, json, message, scenario_path};
 use crate::tracks;
-use runi_api::v1::{self as api, RunSummary};
+use runi_api::v1::{self as api, Run, RunSummary};
 use runi_catalog::{Catalog, Dataset, Outcome, place};
 use runi_lang::workspace::Environment;
 use runi_model::ir::{Pipeline, SinkNode};
+use runi_model::record::{RunRecord, Written};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
+
+/// How many outputs of a scenario its readers learn of. A scenario with intervals can have a new path in each run.
+const KNOWN_OUTPUTS: usize = 100;
 
 /// A sink of a scenario.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +58,29 @@ pub(crate) fn deliver(transaction: Transaction, tracks: &[String], run: &RunSumm
     Ok(tracks.iter().fold(transaction, |transaction, track| transaction.put(format!("{DELIVERED}{track}"), delivered.clone())))
 }
 
+/// Stores what a run has written. Readers cannot see its record, and would take the same rows in another order for new ones.
+pub(crate) fn remember_outputs(barn: &Barn, transaction: Transaction, run: &Run) -> Result<Transaction, BarnError> {
+    let record = serde_json::from_str(&run.record).ok().filter(|_| run.following.is_none());
+    let Some(RunRecord { outputs, batch: Some(batch), .. }) = record else { return Ok(transaction) };
+    let key = format!("{WRITTEN}{}", scenario_path(&run.workspace, &run.environment, &run.herd, &run.scenario));
+    let (mut all, _) = json::<Vec<Written>>(barn, &key)?.unwrap_or_default();
+    all.retain(|(path, ..)| outputs.iter().all(|output| output.path != *path));
+    all.extend(outputs.into_iter().map(|output| (output.path, output.digest, batch.clone())));
+    all.drain(..all.len().saturating_sub(KNOWN_OUTPUTS));
+    Ok(transaction.put(key, encode(&all)?))
+}
+
+/// What the scenarios whose outputs this one reads have written, oldest first.
+pub(crate) fn written_for(barn: &Barn, deployment: &Deployment, reader: &Deployed) -> Result<Vec<String>, BarnError> {
+    let mut entries = Vec::new();
+    for (name, writer) in reader.after.iter().filter_map(|name| deployment.scenarios.get_key_value(name)) {
+        let path = scenario_path(&deployment.workspace, &deployment.environment, &writer.herd, name);
+        entries.extend(barn.get(&format!("{WRITTEN}{path}"))?);
+    }
+    entries.sort_by_key(|entry| entry.revision);
+    Ok(entries.iter().map(|entry| String::from_utf8_lossy(&entry.value).into_owned()).collect())
+}
+
 impl Delivered {
     fn of_sink(&self, sink: &str) -> api::Delivery {
         let rows = self.rows.get(sink).copied().unwrap_or_default();
@@ -68,7 +95,7 @@ pub(crate) fn forget(barn: &Barn, mut transaction: Transaction, known: &Deployme
     for (name, before) in &known.scenarios {
         if wanted.scenarios.get(name).is_none_or(|after| after.herd != before.herd || places(after) != places(before)) {
             let path = scenario_path(&known.workspace, &known.environment, &before.herd, name);
-            for shared in [DELIVERED, RESULTS].map(|kind| format!("{kind}{path}")) {
+            for shared in [DELIVERED, RESULTS, WRITTEN].map(|kind| format!("{kind}{path}")) {
                 let own = barn.all(&tracks::moved_prefix(&shared))?;
                 transaction = own.into_iter().fold(transaction.remove(shared), |transaction, own| transaction.remove(own.key));
             }
@@ -99,22 +126,26 @@ pub(crate) fn described(barn: &Barn, catalog: &Catalog, dataset: &Dataset) -> Re
 }
 
 /// What is known about the runs that have written each dataset, by its id.
-pub(crate) fn outcomes<'c>(barn: &Barn, catalogs: &'c [Arc<Catalog>]) -> Result<BTreeMap<&'c str, Outcome>, BarnError> {
+pub(crate) fn outcomes<'c>(barn: &Barn, catalogs: &'c [Arc<Catalog>]) -> Result<HashMap<&'c str, Outcome>, BarnError> {
     let (delivered, results) = (barn.all(DELIVERED)?, barn.all(RESULTS)?);
-    let mut outcomes = BTreeMap::new();
+    let (delivered, results) = (by_track(&delivered, DELIVERED), by_track(&results, RESULTS));
+    let mut outcomes = HashMap::with_capacity(catalogs.iter().map(|catalog| catalog.datasets.len()).sum());
     for catalog in catalogs {
         for dataset in catalog.datasets.iter().filter(|dataset| dataset.writer.is_some()) {
             let tracks = tracks::of_writer(catalog, dataset);
-            let published = newest(&delivered, DELIVERED, &tracks).map(from_json::<Delivered>).transpose()?.map(|last| last.time);
-            let last = newest(&results, RESULTS, &tracks).map(message).transpose()?;
+            let published = newest(&delivered, &tracks).map(from_json::<Delivered>).transpose()?.map(|last| last.time);
+            let last = newest(&results, &tracks).map(message).transpose()?;
             outcomes.insert(dataset.id.as_str(), Outcome { last, published, ..Outcome::default() });
         }
     }
     Ok(outcomes)
 }
 
-/// The entry of these tracks that was stored last. `entries` are sorted, and their keys begin with `prefix`.
-fn newest<'e>(entries: &'e [Entry], prefix: &str, tracks: &[String]) -> Option<&'e Entry> {
-    let find = |track: &String| entries.binary_search_by(|entry| entry.key.get(prefix.len()..).cmp(&Some(track.as_str()))).ok();
-    tracks.iter().filter_map(find).filter_map(|at| entries.get(at)).max_by_key(|entry| entry.revision)
+fn by_track<'e>(entries: &'e [Entry], prefix: &str) -> HashMap<&'e str, &'e Entry> {
+    entries.iter().map(|entry| (entry.key.strip_prefix(prefix).unwrap_or_default(), entry)).collect()
+}
+
+/// The entry of these tracks that was stored last.
+fn newest<'e>(entries: &HashMap<&str, &'e Entry>, tracks: &[String]) -> Option<&'e Entry> {
+    tracks.iter().filter_map(|track| entries.get(track.as_str()).copied()).max_by_key(|entry| entry.revision)
 }

@@ -3,6 +3,7 @@
 use crate::access::Caller;
 use crate::agents::Agents;
 use crate::barn::{Barn, BarnError, Transaction};
+use crate::catalog::remember_outputs;
 use crate::catalogs::Catalogs;
 use crate::drift;
 use crate::identity::{Authority, Identity};
@@ -86,7 +87,7 @@ impl Cluster {
         if has_ended(run) && run.job().is_some() {
             transaction = self.end_job(transaction, run, output)?;
         } else if has_ended(run) {
-            transaction = self.credit(transaction, run)?;
+            transaction = remember_outputs(&self.barn, self.credit(transaction, run)?, run)?;
             if run.state() == State::Succeeded && !drift::is_outdated(&self.barn, run)? {
                 transaction = drift::prove(&self.barn, transaction, run)?;
             }

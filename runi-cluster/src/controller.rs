@@ -5,6 +5,7 @@ use crate::audit::{only, record_for};
 use crate::backfill;
 use crate::barn::{BarnError, Transaction};
 use crate::budgets::{self, budgets};
+use crate::catalog::written_for;
 use crate::cluster::Cluster;
 use crate::decisions::Round;
 use crate::deployment::Deployment;
@@ -246,6 +247,7 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                     outputs: deployment.and_then(|deployment| deployment.outputs.clone()).unwrap_or_default(),
                     network: herd.map(|herd| herd.isolation.network.clone()).unwrap_or_default(),
                     doubts: holds.doubts(&run),
+                    written: deployment.map_or(Ok(Vec::new()), |deployment| written_for(&cluster.barn, deployment, &deployed))?,
                     run,
                 });
             }
@@ -322,11 +324,12 @@ struct Start {
     outputs: String,
     network: Network,
     doubts: Vec<String>,
+    written: Vec<String>,
 }
 
 /// Gives a run to its agent, unless it has changed meanwhile, or cannot start.
 async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), BarnError> {
-    let Start { mut run, revision, round, secrets, outputs, network, doubts } = ready;
+    let Start { mut run, revision, round, secrets, outputs, network, doubts, written } = ready;
     let secrets = match cluster.secrets_of(&run, &secrets).await? {
         Ok(secrets) => secrets,
         Err(reason) => {
@@ -387,6 +390,7 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         job,
         directories,
         doubts,
+        written,
     };
     if !cluster.agents.send(&agent, Order { order: Some(order::Order::Start(order)) }) {
         let revision = cluster.barn.get(&records::run_key(&run.id))?.map_or(0, |entry| entry.revision);

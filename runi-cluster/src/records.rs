@@ -48,6 +48,7 @@
 //! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that has ended before the catalog with its places was ready |
 //! | `unproven/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the first run of a version that has not succeeded yet |
 //! | `used/DAY/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | what a scenario has used on a day |
+//! | `written/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | its last outputs, and what it had read for each |
 //!
 //! In `delivered`, `history` and `results`, a run that an override has moved has `SCENARIO@DATASET` instead: see [`crate::tracks`].
 
@@ -72,6 +73,7 @@ pub(crate) const FLEETS: &str = "fleets/";
 pub(crate) const SECRETS: &str = "secrets/";
 pub(crate) const DEPLOYMENTS: &str = "deployments/";
 pub(crate) const DELIVERED: &str = "delivered/";
+pub(crate) const WRITTEN: &str = "written/";
 pub(crate) const RESULTS: &str = "results/";
 pub(crate) const UNCREDITED: &str = "uncredited/";
 pub(crate) const OVERRIDES: &str = "overrides/";

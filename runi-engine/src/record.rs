@@ -7,7 +7,7 @@
 use crate::digest;
 use crate::error::{EngineError, if_found};
 use chrono::{DateTime, SecondsFormat, Utc};
-use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord};
+use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord, Written};
 use runi_state as state;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -220,6 +220,13 @@ pub(crate) struct KnownOutputs {
 }
 
 impl LastOutputs {
+    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of [`Written`] as JSON, and later ones count.
+    #[must_use]
+    pub fn of_others(lists: &[String]) -> Self {
+        let all = lists.iter().filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok()).flatten();
+        Self(Mutex::new(KnownOutputs { read: 0, by_path: all.map(|(path, digest, batch)| (path, (digest, batch))).collect() }))
+    }
+
     /// Reads the new lines in the log of the workspace at `root`.
     pub(crate) fn update(&self, root: &Path) -> Result<MutexGuard<'_, KnownOutputs>, EngineError> {
         #[derive(Deserialize)]

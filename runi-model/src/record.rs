@@ -73,6 +73,9 @@ pub struct BatchRecord {
     pub scenario: String,
 }
 
+/// The path and the digest of an output, and the batch of the run that has written it.
+pub type Written = (String, String, BatchRecord);
+
 /// The result of running one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {

@@ -72,6 +72,9 @@ pub struct Slice {
     /// The steps of the run that have slices of their own, by name.
     #[serde(default)]
     pub steps: BTreeMap<String, Vec<StepSocket>>,
+    /// What the scenarios whose outputs it reads have written last.
+    #[serde(default)]
+    pub written: Vec<String>,
     /// By reference, such as `secret://finance/mask-key`.
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
 }

@@ -17,6 +17,7 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::Request;
 use runi_engine::alerts::send_not_started;
+use runi_engine::record::LastOutputs;
 use runi_engine::run::{RunOptions, RunOutcome};
 use runi_engine::runner::{Event, run_all};
 use runi_engine::sink::{SweepReport, sweep};
@@ -152,6 +153,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.workers = args.workers.map(usize::from);
     options.memory_limit = args.memory;
     options.slices = crate::slice::steps();
+    options.last_outputs = Arc::new(LastOutputs::of_others(crate::slice::WRITTEN.get_or_init(Vec::new)));
     options.connectors = connectors;
     options.secrets = workspace::secrets(&workspace, selected.pipelines.iter().flat_map(Pipeline::secrets));
     options.interrupt = interrupt_flag();

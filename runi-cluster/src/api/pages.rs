@@ -17,7 +17,7 @@ use runi_api::v1::{self as api, Resources};
 use runi_catalog::pages::{self, HerdRow, History, Name, Row, Site, parameter};
 use runi_catalog::{Catalog, Dataset, Health, Outcome, summarize};
 use runi_lang::workspace::Permission;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tonic::{Code, Request, Response, Status};
@@ -121,7 +121,7 @@ impl View {
     }
 
     /// The outcomes of all datasets by their ids, as the caller may see them.
-    fn outcomes(&self) -> Result<BTreeMap<&str, Outcome>, Status> {
+    fn outcomes(&self) -> Result<HashMap<&str, Outcome>, Status> {
         let mut outcomes = outcomes(&self.service.0.barn, &self.catalogs)?;
         for outcome in outcomes.values_mut() {
             outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| !self.runs.contains(&last.herd));

@@ -360,3 +360,24 @@ fn each_list_is_also_json() {
     assert_eq!(json("cluster status")["members"][0]["leader"], true);
     assert_eq!(json("auth list")[0]["name"], json("auth tokens")[0]["account"]);
 }
+
+#[test]
+fn a_reader_adds_no_rows_again_when_its_writer_has_read_the_same() {
+    let space = Space::rows("id,name\n1,a\n2,b\n3,c\n");
+    let scenarios = |condition: &str| {
+        let load = format!("@step(name=Some)\n    @do keep where {condition}\n  @sink(type=csv, path=\"out/loaded.csv\", contract=Row)");
+        let add = "@sink(type=delta, path=\"out/all\", contract=Row, mode=append)";
+        let source = |path: &str| format!("@source(type=csv, path=\"{path}\", contract=Row) as rows");
+        let (data, loaded) = (source("data/rows.csv"), source("out/loaded.csv"));
+        space.write(
+            "features/copy.dsl",
+            format!("Feature: F\n\nScenario: load\n  {data}\n  {load}\n\nScenario: add\n  {loaded}\n  {add}\n"),
+        );
+    };
+    let cluster = Cluster::start(space.root());
+    for (condition, rows) in [("id > 0", 3), ("id > 1", 2)] {
+        scenarios(condition);
+        cluster.text(space.root(), &["apply", "--wait"]);
+        assert_eq!(space.table("out/all").len(), rows);
+    }
+}
