@@ -52,6 +52,8 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
     // What `runi run` would have printed.
     if let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) {
         shell.print(&to_text(&record));
+    } else if printed == 0 && !run.reason.is_empty() {
+        shell.note(&format!("the run has no log: {}", run.reason));
     }
     Ok(Exit::Ok)
 }

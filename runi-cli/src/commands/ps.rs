@@ -45,10 +45,14 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
     }
     let request = ListScenariosRequest { workspace };
     let mut scenarios = cluster.call(async |client| client.list_scenarios(request.clone()).await)?.scenarios;
+    let other = scenarios.first().map(|scenario| scenario.environment.clone());
     scenarios.retain(|scenario| is_wanted(&scenario.environment));
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&scenarios))?,
         DataFormat::Human if !scenarios.is_empty() => shell.print(&render::cluster::scenarios(&scenarios)),
+        DataFormat::Human if let Some(other) = other => {
+            shell.note(&format!("the cluster runs nothing in this environment, but in `{other}`"))
+        }
         DataFormat::Human => shell.note("the cluster runs nothing that you may see; `runi apply` in a workspace changes that"),
     }
     Ok(Exit::Ok)

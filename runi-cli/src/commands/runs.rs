@@ -48,7 +48,7 @@ pub(crate) struct RunsArgs {
 
 pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.cluster {
-        return list_cluster(args, shell);
+        return list_cluster(args, global, shell);
     }
     if args.intervals {
         return list_intervals(args, global, shell);
@@ -62,6 +62,7 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
         let lines = plural(unreadable as u64, "line");
         shell.warn(&format!("cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"));
     }
+    records.retain(|record| global.env.as_ref().is_none_or(|wanted| *wanted == record.environment));
     if let Some(wanted) = &args.scenario {
         let known: BTreeSet<String> = records.iter().map(|record| record.slug.clone()).collect();
         records.retain(|record| record.slug == *wanted || record.scenario == *wanted || record.run_id.starts_with(wanted.as_str()));
@@ -84,16 +85,25 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
     records.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&records)?,
-        DataFormat::Human if records.is_empty() => shell.note("the log has no runs"),
+        DataFormat::Human if records.is_empty() => shell.note("the log has no runs; `--cluster` lists those of a cluster"),
         DataFormat::Human => shell.print(&list(&records)),
     }
     Ok(Exit::Ok)
 }
 
-fn list_cluster(args: &RunsArgs, shell: &Shell) -> Result<Exit, CommandError> {
+fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let page_size = u32::try_from(args.last.get()).unwrap_or(u32::MAX);
-    let request = ListRunsRequest { scenario: args.scenario.clone().unwrap_or_default(), page_size, ..ListRunsRequest::default() };
-    let runs = Cluster::connect()?.call(async |client| client.list_runs(request.clone()).await)?.runs;
+    let mut request = ListRunsRequest { scenario: args.scenario.clone().unwrap_or_default(), page_size, ..ListRunsRequest::default() };
+    let (cluster, mut runs) = (Cluster::connect()?, Vec::new());
+    loop {
+        let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
+        runs.extend(page.runs.into_iter().filter(|run| global.env.as_ref().is_none_or(|wanted| *wanted == run.environment)));
+        if runs.len() >= args.last.get() || page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    runs.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&runs))?,
         DataFormat::Human if runs.is_empty() => shell.note("the cluster has no such runs"),

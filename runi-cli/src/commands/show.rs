@@ -70,7 +70,9 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         // A herd may allow a quarantine without masks.
         Some(sink) if sink.route == Route::Invalid => {
             let error = CommandError::usage(format!("`{step}` is a quarantine, which can have sensitive values"));
-            return Err(error.hint(format!("`runi repl --select {}` opens it without these values", pipeline.slug)));
+            return Err(
+                error.hint(format!("`runi repl --select {}` opens it without these values, and `:tables` has its name", pipeline.slug))
+            );
         }
         Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
             let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));

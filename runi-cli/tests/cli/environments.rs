@@ -168,3 +168,11 @@ fn one_environment_can_be_selected() {
     assert!(!space.runi(&["diff", "--env", "dev"]).stdout.contains(moved));
     space.runi(&["diff", "--env", "test"]).exits(2).stderr_has(&["has no environment `test`"]);
 }
+
+#[test]
+fn runs_of_other_environments_are_not_listed() {
+    let space = Space::rows("id,name\n1,a\n");
+    space.runi(&["run"]).exits(0);
+    space.runi(&["runs", "--env", "dev"]).exits(0).stdout_has(&["succeeded"]);
+    space.runi(&["runs", "--env", "prod"]).exits(0).stderr_has(&["the log has no runs"]);
+}

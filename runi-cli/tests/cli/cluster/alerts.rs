@@ -43,6 +43,9 @@ fn a_run_without_its_secret_causes_an_alert() {
     let alert = next();
     assert_eq!((&alert["scenario"], &alert["on"]), (&"Copy rows".into(), &"failure".into()));
     assert!(alert["messages"][0].as_str().unwrap().contains("is missing"), "{alert}");
+    assert!(errors(&cluster.run(space.root(), &["logs", "copy-rows"])).contains("is missing"));
+    assert!(errors(&cluster.run(space.root(), &["ps", "--env", "prod"])).contains("but in `dev`"));
+    assert!(errors(&cluster.run(space.root(), &["runs", "--cluster", "--env", "prod"])).contains("no such runs"));
 
     // This run sends its own alert, and the cluster adds none.
     scenario("@sink(type=csv, path=\"out/rows.csv\")\n  @quality(min_rows=2)");

@@ -158,6 +158,17 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
 }
 
 #[test]
+fn an_alert_of_a_later_batch_that_could_not_be_sent_is_shown() {
+    let space = clicks();
+    let tags = "  @sink(type=json, path=\"out/invalid\", on=invalid, mode=append)\n  @alert(on=invalid, to=\"http://127.0.0.1:9/\")\n";
+    space.write("features/all.dsl", format!("{FEATURE}{tags}"));
+    let cluster = Cluster::start(space.root());
+    cluster.text(space.root(), &["apply", "--wait"]);
+    arrive(&space, "inbox/2.jsonl", "{\"id\":2}\n");
+    cluster.wait_for(space.root(), &["ps"], |text| text.contains("an alert could not be sent"));
+}
+
+#[test]
 fn a_stream_moves_when_its_agent_is_drained_or_lost() {
     let space = clicks();
     let root = space.root();
