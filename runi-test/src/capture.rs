@@ -127,7 +127,7 @@ const NO_ROWS: &str = ".runi/no-rows";
 /// The run fails, or its output cannot be read.
 pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, CaptureError> {
     let root = inputs.root.as_path();
-    let readers = inputs.before.iter().flat_map(|before| before.readers(pipeline));
+    let readers = inputs.before.iter().flat_map(|before| pipelines::readers(pipeline, &before.sink));
     let previous: Vec<NodeId> = readers.filter(|node| !inputs.locations.contains_key(&node.name)).map(|node| node.id).collect();
     let mut pipeline = pipeline.clone();
     for node in &mut pipeline.nodes {
@@ -158,8 +158,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
     pipeline.sinks.push(SinkNode { route: Route::Invalid, ..quarantine });
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
-        let path = dir.path().join(format!("{number}.arrow"));
-        sink.location = Location::new(path.to_string_lossy().replace('\\', "/"), Format::Arrow);
+        sink.location = pipelines::location(dir.path(), &format!("{number}.arrow"), Format::Arrow);
         sink.metadata = false;
         sink.partition.clear();
         sink.mode = WriteMode::Replace { by: Vec::new(), delete: sink.mode.delete().map(str::to_owned), order: None };

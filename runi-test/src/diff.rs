@@ -144,18 +144,19 @@ impl TableDiff {
     }
 }
 
-/// Compares expected with actual rows. The order of rows and columns does not matter, but the number of equal rows does.
+/// Compares rows in the expected columns. The order of rows and columns does not matter, but the number of equal rows does.
 ///
 /// Expected text is parsed as the actual column's type, by the same rules as the cells of a source. As `decimal(9, 2)`, `1`, `1.0` and
 /// `1.00` are equal, and `1.999` is invalid. Floats are equal if their first twelve digits are.
 ///
 /// # Errors
 /// A value cannot be converted to text.
-pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch], scope: Scope) -> Result<TableDiff, String> {
-    compare_in_mode(expected, schema, actual, scope, &GoldenMode::default())
+pub fn compare(expected: &Table, schema: &SchemaRef, actual: &[RecordBatch]) -> Result<TableDiff, String> {
+    compare_in_mode(expected, schema, actual, Scope::ExpectedColumns, &GoldenMode::default())
 }
 
-/// As [`compare`], with the order, the key and the tolerances of `mode`. The key is only used if all of its columns are compared exactly.
+/// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`. The key is only used if all of its
+/// columns are compared exactly.
 pub(crate) fn compare_in_mode(
     expected: &Table,
     schema: &SchemaRef,
@@ -342,10 +343,9 @@ fn canonical_json(text: &str) -> String {
 fn canonical_value(value: Value) -> Value {
     match value {
         Value::Array(items) => Value::Array(items.into_iter().map(canonical_value).collect()),
-        Value::Object(entries) => {
-            let mut entries: Vec<(String, Value)> = entries.into_iter().map(|(key, value)| (key, canonical_value(value))).collect();
-            entries.sort_by(|(a, _), (b, _)| a.cmp(b));
-            Value::Object(entries.into_iter().collect())
+        Value::Object(mut entries) => {
+            entries.sort_keys();
+            Value::Object(entries.into_iter().map(|(key, value)| (key, canonical_value(value))).collect())
         }
         Value::Number(number) if number.is_f64() => number.as_f64().map_or(Value::Null, |float| Value::String(round(float))),
         other => other,

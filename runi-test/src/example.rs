@@ -145,7 +145,7 @@ pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, 
         let expected = to_table(expected);
         let diff = if captured.quarantines.contains(name) {
             let (schema, batches) = quarantine_table(batches, &expected)?;
-            compare(&expected, &schema, &batches, Scope::ExpectedColumns)?
+            compare(&expected, &schema, &batches)?
         } else {
             let mode = GoldenMode { key: captured.keys.get(name).cloned().unwrap_or_default(), ..GoldenMode::default() };
             let diff = compare_in_mode(&expected, schema, batches, Scope::ExpectedColumns, &mode)?;
@@ -209,11 +209,8 @@ fn quarantine_table(batches: &[RecordBatch], expected: &Table) -> Result<(Schema
 }
 
 fn to_table(table: &ast::Table) -> Table {
-    Table {
-        columns: table.header.iter().map(|name| name.value.clone()).collect(),
-        rows: table.rows.iter().map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect()).collect(),
-        ..Table::default()
-    }
+    let rows = table.rows.iter().map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect()).collect();
+    Table::new(table.header.iter().map(|name| &name.value), rows)
 }
 
 /// The step's arguments, and the column that is passed for each column parameter: the one in `with`, or else the one with the
@@ -300,7 +297,7 @@ fn feature_with_step(step: &StepDef, example: &Examples, args: Args, inputs: &[S
         }],
         ..Scenario::default()
     };
-    FeatureFile { name: None, doc: String::new(), scenarios: vec![scenario], steps: vec![step.clone()], ..FeatureFile::default() }
+    FeatureFile { scenarios: vec![scenario], steps: vec![step.clone()], ..FeatureFile::default() }
 }
 
 /// A lookup that also has the contracts of the inputs.

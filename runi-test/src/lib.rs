@@ -18,6 +18,7 @@ pub mod partition;
 mod pipelines;
 pub mod properties;
 pub mod report;
+mod rules;
 pub mod runs;
 pub mod suite;
 pub mod synth;

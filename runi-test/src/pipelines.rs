@@ -3,9 +3,17 @@
 use runi_lang::ast::{Scenario, StepDef, StepUse};
 use runi_lang::check::Lookup;
 use runi_model::contract::Contract;
-use runi_model::ir::{ContractBinding, Location, Node, NodeId, NodeKind, Origin, Route, SinkColumn, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{
+    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkColumn, SinkNode, SourceNode, WriteMode,
+};
 use runi_model::schema::Schema;
+use std::path::Path;
 use std::sync::Arc;
+
+/// A file or a table in a directory.
+pub(crate) fn location(directory: &Path, name: &str, format: Format) -> Location {
+    Location::new(directory.join(name).to_string_lossy().replace('\\', "/"), format)
+}
 
 /// The first node of a pipeline. It reads all rows.
 pub(crate) fn source(name: &str, location: Location, contract: Contract, origin: Origin) -> Node {
@@ -41,6 +49,11 @@ pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
 
 pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
     if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
+}
+
+/// The sources that read what a sink held before the run.
+pub(crate) fn readers<'p>(pipeline: &'p Pipeline, sink: &'p SinkNode) -> impl Iterator<Item = &'p Node> {
+    pipeline.sources().filter(|(_, source)| source.previous && source.location.path == sink.location.path).map(|(node, _)| node)
 }
 
 /// The file and the text of the reusable step that the compiler has chosen: that of the named domain, or of the scenario's file `path`,

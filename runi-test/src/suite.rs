@@ -96,6 +96,10 @@ pub struct Test<'a> {
 }
 
 impl Test<'_> {
+    pub(crate) fn place(&self) -> String {
+        format!("{}:{}", self.path, self.line)
+    }
+
     pub(crate) fn result(&self, outcome: Outcome) -> TestResult {
         TestResult {
             kind: match self.definition {
@@ -105,7 +109,7 @@ impl Test<'_> {
                 Definition::Properties(..) => "properties",
             },
             name: self.name.clone(),
-            place: format!("{}:{}", self.path, self.line),
+            place: self.place(),
             outcome,
         }
     }

@@ -1,17 +1,17 @@
 //! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is set aside by exactly its rule.
 
 use crate::capture::{Captured, INVALID, Inputs};
-use crate::diff::{Scope, compare};
+use crate::diff::compare;
 use crate::report::{Outcome, QuarantinedRow};
+use crate::rules::compile_rules;
 use crate::synth::{Generator, Options, SynthError, Violation, Violations};
 use crate::table::Table;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, UInt64Array};
 use arrow::compute::filter_record_batch;
 use arrow::ipc::writer::FileWriter;
 use runi_engine::error::EngineError;
-use runi_engine::rules::{ContractRules, RuleInfo};
-use runi_engine::source::contract_schema;
-use runi_engine::sql::{DataFusionEngine, RunClock};
+use runi_engine::rules::RuleInfo;
+use runi_engine::sql::RunClock;
 use runi_lang::check::ContractEntry;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, OnFail};
@@ -19,7 +19,6 @@ use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
 use runi_model::ir::{Format, Location, Pipeline, SyntheticNode};
 use runi_model::record::StageRecord;
-use runi_model::sql::Bindings;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -139,9 +138,7 @@ fn write(contract: &Contract, contracts: &[ContractEntry], options: &Options, pa
 
 /// The name of each rule that a row can break, and whether this sets the row aside. Other rules only warn, or end the run.
 fn quarantining_rules(contract: &Contract, options: &Options) -> Result<Vec<(String, bool)>, EngineError> {
-    let (schema, clock) = (contract_schema(contract), RunClock(options.now));
-    let rules =
-        ContractRules::compile(contract, &schema, &mut |sql| DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock))?;
+    let (_, rules) = compile_rules(contract, RunClock(options.now))?;
     // A reference is checked only if the scenario has a source with its target.
     let is_checked = |rule: &RuleInfo| {
         let mut references = contract.references.iter().filter(|reference| rule.columns.contains(&reference.column));
@@ -172,11 +169,8 @@ fn most_rows(name: &str, contracts: &[ContractEntry], options: &Options) -> Resu
 /// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may set further rows aside.
 pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome, String> {
     let all = rejected.iter().flat_map(|(source, violations)| violations.iter().map(move |violation| (source, violation)));
-    let expected = Table {
-        columns: ["source", "row", "rules"].map(str::to_owned).into(),
-        rows: all.map(|(source, one)| vec![Some(source.clone()), Some(one.row.to_string()), Some(one.rule.clone())]).collect(),
-        ..Table::default()
-    };
+    let rows = all.map(|(source, one)| vec![Some(source.clone()), Some(one.row.to_string()), Some(one.rule.clone())]).collect();
+    let expected = Table::new(["source", "row", "rules"], rows);
     let mut found = captured.quarantined();
     found.retain(|row| rejected.iter().any(|(source, _)| *source == row.stage));
     let actual = RecordBatch::try_from_iter([
@@ -185,7 +179,7 @@ pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome,
         ("rules", Arc::new(StringArray::from_iter_values(found.iter().map(|row| row.rules.join("; "))))),
     ])
     .map_err(|error| error.to_string())?;
-    let diff = compare(&expected, &actual.schema(), &[actual], Scope::All)?;
+    let diff = compare(&expected, &actual.schema(), &[actual])?;
     if !diff.is_empty() {
         return Ok(Outcome::Failed { differences: vec![(INVALID.to_owned(), diff)], quarantined: Vec::new() });
     }

@@ -63,6 +63,10 @@ fn content(line: usize, message: impl Into<String>) -> TableError {
 }
 
 impl Table {
+    pub(crate) fn new(columns: impl IntoIterator<Item = impl Into<String>>, rows: Vec<Row>) -> Self {
+        Self { columns: columns.into_iter().map(Into::into).collect(), rows, ..Self::default() }
+    }
+
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column == name)
     }
@@ -136,7 +140,7 @@ impl Table {
             rows.push(record.into_iter().map(|(cell, quoted)| if cell.is_empty() && !quoted { None } else { Some(cell) }).collect());
             lines.push(line);
         }
-        Ok((Self { columns, rows, ..Self::default() }, lines))
+        Ok((Self::new(columns, rows), lines))
     }
 
     fn from_json(text: &str, schema: &Schema) -> Result<(Self, Vec<usize>), TableError> {
@@ -333,14 +337,9 @@ mod tests {
     #[test]
     fn written_tables_are_read_unchanged() {
         let some = |text: &str| Some(text.to_owned());
-        let columns = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let wide = Table {
-            columns: columns(&["a", "b,c", "n"]),
-            rows: vec![vec![some("x\"y"), None, some("18446744073709551615")], vec![some(""), some("1\n2"), some("NaN")]],
-            unquoted: BTreeSet::from(["n".to_owned()]),
-            verbatim: BTreeSet::new(),
-        };
-        let narrow = Table { columns: columns(&["a"]), rows: vec![vec![None], vec![some("")], vec![some("null")]], ..Table::default() };
+        let rows = vec![vec![some("x\"y"), None, some("18446744073709551615")], vec![some(""), some("1\n2"), some("NaN")]];
+        let wide = Table { unquoted: BTreeSet::from(["n".to_owned()]), ..Table::new(["a", "b,c", "n"], rows) };
+        let narrow = Table::new(["a"], vec![vec![None], vec![some("")], vec![some("null")]]);
         let dir = tempfile::tempdir().unwrap();
         for table in [wide, narrow] {
             for name in ["t.csv", "t.json", "t.jsonl"] {

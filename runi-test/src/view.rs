@@ -98,10 +98,10 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
 /// Writes the rows to an Arrow file in a temporary directory.
 fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOptions) -> Result<(TempDir, PathBuf), EngineError> {
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
-    let path = dir.path().join("rows.arrow").to_string_lossy().replace('\\', "/");
+    let file = pipelines::location(dir.path(), "rows.arrow", Format::Arrow);
     // The nodes are in topological order.
     let nodes = pipeline.nodes.iter().take(node.id.index() + 1).cloned().collect();
-    let shown = masked(pipeline, nodes, node, limit, Location::new(path.clone(), Format::Arrow));
+    let shown = masked(pipeline, nodes, node, limit, file.clone());
     // One worker keeps the rows in their order.
     let workers = if limit.is_some() { options.workers } else { Some(1) };
     let outcome = run(&shown, &RunOptions { recorded: false, workers, ..options.clone() });
@@ -116,7 +116,7 @@ fn write(pipeline: &Pipeline, node: &Node, limit: Option<usize>, options: &RunOp
         let message = "has malformed records, so something else has written it; run the scenario again".to_owned();
         return Err(EngineError::BadInput { source_name: node.name.clone(), file: source.location.path.clone(), message });
     }
-    Ok((dir, path.into()))
+    Ok((dir, file.path.into()))
 }
 
 /// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`. Sensitive columns contain `***`.

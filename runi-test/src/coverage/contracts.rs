@@ -4,6 +4,7 @@ use super::branches;
 use super::plan::{Counter, Plan, branch_items, conditions};
 use super::{Item, Kind};
 use crate::mutants::without_comments;
+use crate::rules::tag_item;
 use crate::suite::Suite;
 use runi_engine::error::EngineError;
 use runi_engine::rules::{ContractRules, RuleInfo};
@@ -14,7 +15,7 @@ use runi_lang::lower::read_model;
 use runi_lang::syntax::{FileKind, parse};
 use runi_model::contract::{Contract, OnFail, Rule};
 use runi_model::ir::{Node, NodeKind, Pipeline, RowsNode, SinkNode};
-use runi_model::sql::{Bindings, quote_name};
+use runi_model::sql::{Bindings, literal, quote_name};
 use runi_model::types::DataType;
 
 /// A place where a contract is applied.
@@ -98,7 +99,7 @@ impl Plan {
                 self.counters.extend(items.into_iter().map(|item| (item.clone(), written(&item))));
             }
         } else if used.node.schema.get(column).is_some() && !items.is_empty() {
-            let arm = |(index, item): (usize, &Item)| format!(" when '{}' then {index}", item.outcome.replace('\'', "''"));
+            let arm = |(index, item): (usize, &Item)| format!(" when {} then {index}", literal(&item.outcome));
             let taken = format!("case {}{} end", quote_name(column), items.iter().enumerate().map(arm).collect::<String>());
             let (when, actions, then) = (Vec::new(), Vec::new(), Vec::new());
             let rows = RowsNode { input: used.node.id, uses: None, bindings: Bindings::new(), when, actions, then, on_fail: OnFail::Warn };
@@ -112,16 +113,15 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     let without_sql = Contract { rules: Vec::new(), ..contract.clone() };
     let mut no_sql = |sql: &str| Err(EngineError::Engine { context: "cannot list the rules".to_owned(), message: sql.to_owned() });
     let compiled = ContractRules::compile(&without_sql, &contract_schema(contract), &mut no_sql);
-    let nth = |tag: &str, index: usize| if index == 0 { format!("@{tag}") } else { format!("@{tag}#{}", index + 1) };
     let mut references = 0..;
     let mut found = Vec::new();
     for rule in compiled.iter().flat_map(ContractRules::rules) {
         let unique = contract.keys.iter().filter(|key| !key.primary).position(|key| key.columns == rule.columns);
         let field = format!("field/{}", rule.columns.first().map_or("", String::as_str));
         let keys = match (rule.id, unique) {
-            ("key", _) => vec![nth("key", 0)],
-            ("unique", Some(index)) => vec![nth("unique", index)],
-            ("references", _) => vec![nth("references", references.next().unwrap_or(0)), field],
+            ("key", _) => vec![tag_item("key", 0)],
+            ("unique", Some(index)) => vec![tag_item("unique", index)],
+            ("references", _) => vec![tag_item("references", references.next().unwrap_or(0)), field],
             ("type" | "enum", _) => vec![format!("{field}/type")],
             (tag, _) => vec![format!("{field}/@{tag}"), field],
         };

@@ -7,11 +7,7 @@ use std::sync::Arc;
 
 fn table(columns: &[&str], rows: &[&[&str]]) -> Table {
     let cell = |text: &&str| if *text == "null" { None } else { Some((*text).to_owned()) };
-    Table {
-        columns: columns.iter().map(|c| (*c).to_owned()).collect(),
-        rows: rows.iter().map(|row| row.iter().map(cell).collect()).collect(),
-        ..Table::default()
-    }
+    Table::new(columns.iter().copied(), rows.iter().map(|row| row.iter().map(cell).collect()).collect())
 }
 
 fn actual() -> (SchemaRef, Vec<RecordBatch>) {
@@ -26,14 +22,14 @@ fn actual() -> (SchemaRef, Vec<RecordBatch>) {
 fn order_and_spelling_of_numbers_do_not_matter() {
     let (schema, batches) = actual();
     let expected = table(&["price", "id"], &[&["2.5", "3"], &["1", "1"], &["null", "2"]]);
-    assert!(compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap().is_empty());
+    assert!(compare(&expected, &schema, &batches).unwrap().is_empty());
 }
 
 #[test]
 fn changed_missing_and_extra_rows_are_separate() {
     let (schema, batches) = actual();
     let expected = table(&["id", "price"], &[&["1", "1.00"], &["3", "9.99"], &["7", "7"]]);
-    let diff = compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap();
+    let diff = compare(&expected, &schema, &batches).unwrap();
     assert_eq!(diff.changed.len(), 1);
     assert_eq!((diff.changed[0].row, diff.changed[0].actual[1].as_deref()), (2, Some("2.50")));
     assert_eq!(diff.missing.len(), 1);
@@ -45,13 +41,13 @@ fn a_repeated_row_is_an_extra_row() {
     let (schema, batches) = actual();
     let twice = vec![batches[0].clone(), batches[0].slice(0, 1)];
     let expected = table(&["id"], &[&["1"], &["2"], &["3"]]);
-    assert_eq!(compare(&expected, &schema, &twice, Scope::ExpectedColumns).unwrap().extra.len(), 1);
+    assert_eq!(compare(&expected, &schema, &twice).unwrap().extra.len(), 1);
 }
 
 #[test]
 fn missing_columns_are_reported() {
     let (schema, batches) = actual();
-    assert_eq!(compare(&table(&["cost"], &[&["1"]]), &schema, &batches, Scope::ExpectedColumns).unwrap().missing_columns, ["cost"]);
+    assert_eq!(compare(&table(&["cost"], &[&["1"]]), &schema, &batches).unwrap().missing_columns, ["cost"]);
 }
 
 /// Whether `values` equals `expected`.
@@ -59,7 +55,7 @@ fn same(values: &ArrayRef, expected: &[&str]) -> bool {
     let schema = Arc::new(Schema::new(vec![Field::new("x", values.data_type().clone(), true)]));
     let batch = RecordBatch::try_new(Arc::clone(&schema), vec![Arc::clone(values)]).unwrap();
     let rows: Vec<&[&str]> = expected.iter().map(std::slice::from_ref).collect();
-    let diff = compare(&table(&["x"], &rows), &schema, &[batch], Scope::ExpectedColumns).unwrap();
+    let diff = compare(&table(&["x"], &rows), &schema, &[batch]).unwrap();
     diff.is_empty()
 }
 
@@ -72,7 +68,6 @@ fn column(ty: &DataType, texts: &[&str]) -> ArrayRef {
 
 #[test]
 fn texts_are_compared_as_values_of_the_type() {
-    use arrow::datatypes::TimeUnit;
     let at = |unit, zone: Option<&str>| DataType::Timestamp(unit, zone.map(Into::into));
     let list = DataType::List(Arc::new(Field::new_list_field(DataType::Decimal128(30, 20), true)));
     for (ty, value, right, wrong) in [
@@ -109,7 +104,7 @@ fn texts_are_compared_as_values_of_the_type() {
 fn invalid_texts_are_reported_with_row_column_and_type() {
     let (schema, batches) = actual();
     let expected = table(&["id", "price"], &[&["1", "0.999"], &["2", "null"], &["3", "2.5"]]);
-    let diff = compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap();
+    let diff = compare(&expected, &schema, &batches).unwrap();
     let (text, ty) = ("0.999".to_owned(), "decimal(9, 2)".to_owned());
     assert_eq!(diff.unreadable, [InvalidCell { row: 1, column: "price".to_owned(), text, ty }]);
     assert_eq!((diff.changed.len(), diff.changed[0].actual[1].as_deref()), (1, Some("1.00")));
@@ -119,8 +114,8 @@ fn invalid_texts_are_reported_with_row_column_and_type() {
 fn extra_columns_are_reported_for_scope_all() {
     let (schema, batches) = actual();
     let expected = table(&["id"], &[&["1"], &["2"], &["3"]]);
-    assert!(compare(&expected, &schema, &batches, Scope::ExpectedColumns).unwrap().is_empty());
-    let diff = compare(&expected, &schema, &batches, Scope::All).unwrap();
+    assert!(compare(&expected, &schema, &batches).unwrap().is_empty());
+    let diff = compare_in_mode(&expected, &schema, &batches, Scope::All, &GoldenMode::default()).unwrap();
     assert_eq!(diff.extra_columns, ["price"]);
     assert!(!diff.is_empty());
 }

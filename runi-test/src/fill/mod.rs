@@ -6,17 +6,17 @@
 mod ordered;
 mod text;
 
+use crate::rules::compile_rules;
 use crate::table::Table;
 use arrow::array::{Array, ArrayRef, RecordBatch};
-use arrow::datatypes::{Field as ArrowField, Schema};
+use arrow::datatypes::SchemaRef;
 use runi_engine::rows::CellFailures;
 use runi_engine::rules::ContractRules;
 use runi_engine::source::plain;
-use runi_engine::sql::types::to_arrow;
+use runi_engine::sql::RunClock;
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
 use std::collections::HashSet;
-use std::sync::Arc;
 
 /// How many candidates are validated at a time.
 const BATCH: usize = 1024;
@@ -138,7 +138,10 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
 
 /// Up to `wanted` distinct valid values of a field, the simplest first.
 fn values(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
-    let rules = FieldRules::new(field)?;
+    let mut alone = field.clone();
+    alone.rules.unique = None;
+    let alone = Contract { fields: vec![alone], ..Contract::new("Alone") };
+    let (schema, rules) = compile_rules(&alone, RunClock(chrono::Utc::now())).map_err(|error| error.to_string())?;
     let mut candidates = candidates(field, wanted)?;
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     let mut remaining = MAX_CANDIDATES.saturating_mul(wanted.saturating_add(10));
@@ -151,7 +154,7 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
         }
         remaining = remaining.saturating_sub(batch.len());
         size = BATCH;
-        let valid = rules.are_valid(&batch)?;
+        let valid = are_valid(&batch, &schema, &rules)?;
         found.extend(batch.into_iter().zip(valid).filter(|(text, valid)| *valid && seen.insert(text.clone())).map(|(text, _)| text));
     }
     found.truncate(wanted);
@@ -173,33 +176,16 @@ fn candidates(field: &Field, wanted: usize) -> Result<Candidates, String> {
     })
 }
 
-/// The rules of one field, except `@unique`.
-struct FieldRules {
-    schema: Arc<Schema>,
-    rules: ContractRules,
-}
-
-impl FieldRules {
-    fn new(field: &Field) -> Result<Self, String> {
-        let mut alone = Contract { fields: vec![field.clone()], ..Contract::new("Alone") };
-        alone.fields.iter_mut().for_each(|field| field.rules.unique = None);
-        let schema = Arc::new(Schema::new(vec![ArrowField::new(&field.name, to_arrow(&field.ty), true)]));
-        let rules = ContractRules::compile(&alone, &schema, &mut |_| Err(runi_engine::error::EngineError::Interrupted));
-        Ok(Self { schema, rules: rules.map_err(|error| error.to_string())? })
-    }
-
-    /// For each text, whether it is valid.
-    fn are_valid(&self, texts: &[String]) -> Result<Vec<bool>, String> {
-        let ty = self.schema.field(0).data_type();
-        let Some((values, failed)) = plain::values(ty, texts.iter().map(|text| Some(text.as_str()))).map_err(|error| error.to_string())?
-        else {
-            return Ok(vec![false; texts.len()]);
-        };
-        let failures: Vec<CellFailures> = failed.into_iter().map(|rows| CellFailures { column: 0, rows }).collect();
-        let batch = RecordBatch::try_new(Arc::clone(&self.schema), vec![values]).map_err(|error| error.to_string())?;
-        let verdicts = self.rules.evaluate(&batch, &failures).map_err(|error| error.to_string())?;
-        Ok((0..texts.len()).map(|row| verdicts.broken(row).next().is_none()).collect())
-    }
+/// For each text, whether it keeps the rules of the only field of `schema`.
+fn are_valid(texts: &[String], schema: &SchemaRef, rules: &ContractRules) -> Result<Vec<bool>, String> {
+    let ty = schema.field(0).data_type();
+    let Some((values, failed)) = plain::values(ty, texts.iter().map(|text| Some(text.as_str()))).map_err(|error| error.to_string())? else {
+        return Ok(vec![false; texts.len()]);
+    };
+    let failures: Vec<CellFailures> = failed.into_iter().map(|rows| CellFailures { column: 0, rows }).collect();
+    let batch = RecordBatch::try_new(SchemaRef::clone(schema), vec![values]).map_err(|error| error.to_string())?;
+    let verdicts = rules.evaluate(&batch, &failures).map_err(|error| error.to_string())?;
+    Ok((0..texts.len()).map(|row| verdicts.broken(row).next().is_none()).collect())
 }
 
 /// Converts generated values, which are never null, to text.

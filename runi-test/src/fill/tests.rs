@@ -111,8 +111,7 @@ fn values_satisfy_format_pattern_and_length_together() {
 
 fn source<'a>(contract: &'a Contract, columns: &[&str], rows: &[&[&str]]) -> ExampleSource<'a> {
     let rows = rows.iter().map(|row| row.iter().map(|cell| Some((*cell).to_owned())).collect()).collect();
-    let table = Table { columns: columns.iter().map(|column| (*column).to_owned()).collect(), rows, ..Table::default() };
-    ExampleSource { contract: Some(contract), table }
+    ExampleSource { contract: Some(contract), table: Table::new(columns.iter().copied(), rows) }
 }
 
 #[test]

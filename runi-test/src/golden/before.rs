@@ -4,9 +4,9 @@
 
 use super::Problem;
 use crate::capture::CaptureError;
-use crate::diff::{Scope, compare};
+use crate::diff::compare;
 use crate::limits::{read_output, run_limited};
-use crate::pipelines;
+use crate::pipelines::{self, location};
 use crate::table::{Row, Table, TableError};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -15,7 +15,7 @@ use runi_engine::run::RunOptions;
 use runi_engine::sql::types::to_arrow_schema;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::diagnostics::goldens::BAD_BEFORE;
-use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Pipeline, SinkNode};
+use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, SinkNode};
 use runi_model::schema::{Column, Schema};
 use std::path::Path;
 
@@ -25,7 +25,7 @@ const HELP: &str = "write the rows of `before=` as the table stores them";
 #[derive(Debug)]
 pub(crate) struct Before {
     /// As the scenario declares it.
-    sink: SinkNode,
+    pub(crate) sink: SinkNode,
     /// With the columns of the sink.
     rows: Table,
 }
@@ -33,10 +33,6 @@ pub(crate) struct Before {
 fn schema(sink: &SinkNode) -> Schema {
     let columns = sink.columns.iter().map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: column.nullable });
     Schema { columns: columns.collect() }
-}
-
-fn location(directory: &Path, name: &str, format: Format) -> Location {
-    Location::new(directory.join(name).to_string_lossy().replace('\\', "/"), format)
 }
 
 impl Before {
@@ -55,7 +51,7 @@ impl Before {
             other => refuse(None, other.to_string()),
         })?;
         let line = |row: usize| lines.get(row).copied();
-        let diff = compare(&table, &arrow_schema, &[], Scope::ExpectedColumns)?;
+        let diff = compare(&table, &arrow_schema, &[])?;
         if let Some(name) = diff.missing_columns.first() {
             return Err(refuse(super::line_of_column(&table, &lines, path, name), format!("`{}` has no column `{name}`", sink.name)));
         }
@@ -64,8 +60,7 @@ impl Before {
         }
         let given: Vec<Option<usize>> = sink.columns.iter().map(|column| table.position(&column.name)).collect();
         let complete = |row: &Row| -> Row { given.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
-        let columns = sink.columns.iter().map(|column| column.name.clone()).collect();
-        let rows = Table { columns, rows: table.rows.iter().map(complete).collect(), ..Table::default() };
+        let rows = Table::new(sink.columns.iter().map(|column| &column.name), table.rows.iter().map(complete).collect());
         for (at, row) in rows.rows.iter().enumerate() {
             if let Some((column, _)) = sink.columns.iter().zip(row).find(|(column, cell)| !column.nullable && cell.is_none()) {
                 return Err(refuse(line(at), format!("`{}` has no value, but the table requires one", column.name)));
@@ -98,12 +93,6 @@ impl Before {
             self.copy(file, sink.location.clone(), directory)?;
         }
         Ok(())
-    }
-
-    /// The sources that read what the sink had before the run.
-    pub(crate) fn readers<'p>(&self, pipeline: &'p Pipeline) -> impl Iterator<Item = &'p Node> {
-        let path = self.sink.location.path.clone();
-        pipeline.sources().filter(move |(_, source)| source.previous && source.location.path == path).map(|(node, _)| node)
     }
 
     /// All rows of the table after the run.

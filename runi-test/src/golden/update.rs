@@ -24,10 +24,6 @@ impl Golden<'_> {
     fn reads_any(&self, files: &BTreeSet<PathBuf>) -> bool {
         self.reads.iter().any(|file| files.contains(file))
     }
-
-    fn place(&self) -> String {
-        format!("{}:{}", self.test.path, self.test.line)
-    }
 }
 
 /// The updates of one command. Each method takes the same results.
@@ -49,10 +45,8 @@ impl<'a> Updates<'a> {
         for test in suite.tests(&Selection::default()) {
             let Definition::Golden(_, node) = test.definition else { continue };
             let reads = node.inputs.iter().map(|(_, path)| path).chain(&node.before).map(|path| real(root.join(path))).collect();
-            let mut golden = Golden { test, node, reads, output: real(root.join(&node.output)), result: None };
-            let place = golden.place();
-            golden.result = results.iter().position(|result| result.name == golden.test.name && result.place == place);
-            goldens.push(golden);
+            let result = results.iter().position(|result| result.name == test.name && result.place == test.place());
+            goldens.push(Golden { test, node, reads, output: real(root.join(&node.output)), result });
         }
         Self { suite, goldens, offered: BTreeSet::new(), written: BTreeSet::new() }
     }
@@ -106,7 +100,7 @@ impl<'a> Updates<'a> {
                 Some(at) if reads || written.contains(&golden.output) && !matches!(results[at].outcome, Outcome::Updated) => {
                     results[at] = self.suite.run_test(&golden.test);
                 }
-                None if reads => unselected.push(golden.place()),
+                None if reads => unselected.push(golden.test.place()),
                 _ => {}
             }
         }
@@ -147,8 +141,8 @@ impl<'a> Updates<'a> {
         Some(format!(
             "{}: the goldens at {} and {} need different rows in `{}`; give one of them another `output=`",
             SAME_TARGET.id,
-            golden.place(),
-            other.place(),
+            golden.test.place(),
+            other.test.place(),
             golden.node.output
         ))
     }

@@ -5,13 +5,13 @@ use super::edit::{Edit, Holder, Slot};
 use super::facts::{Facts, Typer, range_sql};
 use super::sites::Finder;
 use super::values::one_of;
+use crate::rules::tag_item;
 use runi_lang::ast::{Spans, Sql};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, Parse, SyntaxKind, parse};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail, ValueRange};
 use runi_model::diagnostic::TextRange;
-use runi_model::sql::literal;
-use runi_model::sql::{Bindings, quote_name};
+use runi_model::sql::{Bindings, literal, quote_name};
 use runi_model::types::DataType;
 
 /// A contract at one place of a pipeline.
@@ -33,8 +33,7 @@ impl Use<'_> {
 
     /// The range of a tag of the contract. `earlier` tags have the same name.
     fn tag(&self, name: &str, earlier: usize) -> Option<TextRange> {
-        let number = if earlier == 0 { String::new() } else { format!("#{}", earlier + 1) };
-        self.spans.get(&format!("{}/@{name}{number}", self.contract.name))
+        self.spans.get(&format!("{}/{}", self.contract.name, tag_item(name, earlier)))
     }
 
     fn field_tag(&self, field: &Field, name: &str) -> Option<TextRange> {
@@ -103,8 +102,7 @@ impl Finder<'_> {
         if rules.required.is_some_and(|on_fail| used.is_enforced(on_fail)) {
             let without = used.with_rules(field, |rules| rules.required = None);
             // The compiler proves that a sink gets no null in a required field.
-            let is_idle =
-                matches!(used.holder, Holder::Sink(_)) || known(&without).schema.get(&field.name).is_some_and(|column| !column.nullable);
+            let is_idle = matches!(used.holder, Holder::Sink(_)) || known(&without).is_required(&field.name);
             self.drop_rule(used, used.field_tag(field, "required"), without, is_idle);
         }
         if let Some(key) = rules.unique.as_ref().filter(|key| used.is_enforced(key.on_fail)) {

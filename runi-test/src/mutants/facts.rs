@@ -86,7 +86,7 @@ impl Facts {
         let conjuncts = self.holds.iter().flat_map(|known| known.conjuncts.clone()).collect();
         let mut known = Canonical { form: String::new(), unordered: String::new(), conjuncts };
         let is_known = |sql: &str| self.form(typer, sql).is_some_and(|form| known.implies(&form));
-        let present = typed.reads.iter().filter(|(name, _)| self.schema.get(name).is_some_and(|column| !column.nullable));
+        let present = typed.reads.iter().filter(|(name, _)| self.is_required(name));
         let mut evident: Vec<String> = present.map(|(name, _)| format!("{} is not null", quote_name(name))).collect();
         evident.extend(typed.reads.iter().flat_map(|(name, _)| self.about_texts(name, sql, is_known)));
         evident.push("true".to_owned());
@@ -103,6 +103,11 @@ impl Facts {
 
     pub(super) fn always(&self, typer: Typer<'_>, sql: &str) -> bool {
         self.never_null(typer, sql) && self.never_false(typer, sql)
+    }
+
+    /// Whether a column exists, and has no nulls.
+    pub(super) fn is_required(&self, name: &str) -> bool {
+        self.schema.get(name).is_some_and(|column| !column.nullable)
     }
 
     pub(super) fn has_key(&self, columns: &[impl AsRef<str>]) -> bool {
@@ -137,7 +142,7 @@ impl Facts {
             if is_true {
                 self = self.with_values_in(|name| typed.proves_not_null.iter().any(|column| column == name));
                 let is_first = |number: &str| part.len() == 3 && tokens.name(part.start) == Some(number) && tokens.is_one(part.start + 1);
-                let has_values = |key: &[String]| key.iter().all(|name| self.schema.get(name).is_some_and(|column| !column.nullable));
+                let has_values = |key: &[String]| key.iter().all(|name| self.is_required(name));
                 let keys: Vec<_> =
                     self.numbers.iter().filter(|(number, key)| is_first(number) && has_values(key)).map(|(_, key)| key.clone()).collect();
                 self.keys.extend(keys);
@@ -199,7 +204,7 @@ impl Facts {
         }
         self.references.extend(contract.references.iter().filter(|reference| is_enforced(reference.on_fail)).cloned());
         for key in contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref())) {
-            if is_enforced(key.on_fail) && key.columns.iter().all(|name| self.schema.get(name).is_some_and(|column| !column.nullable)) {
+            if is_enforced(key.on_fail) && key.columns.iter().all(|name| self.is_required(name)) {
                 self.keys.push(key.columns.clone());
             }
         }

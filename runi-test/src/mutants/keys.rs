@@ -49,7 +49,7 @@ impl<'s> Select<'s, '_> {
                 _ => None,
             };
             let parts = match tokens.key(word) {
-                "on" => tokens.conjuncts(&(word + 1..tokens.end(word + 1, |at| tokens.is_clause(at)))),
+                "on" => tokens.conjuncts(&tokens.after(word)),
                 "using" => tokens.inside(word + 1).map(|names| tokens.split(&names, &[","])).unwrap_or_default(),
                 _ => Vec::new(),
             };

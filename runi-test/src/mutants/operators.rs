@@ -161,7 +161,7 @@ impl Place<'_, '_> {
         let (tokens, at) = (self.tokens, self.at);
         let key = tokens.key(at);
         if matches!(key, "where" | "having" | "qualify") {
-            let span = at + 1..tokens.end(at + 1, |at| tokens.is_clause(at));
+            let span = tokens.after(at);
             if tokens.split(&span, &["and"]).len() == 1 {
                 self.replace("drop-condition", &span, "true", Some(Claim::Always(tokens.text(&span).to_owned())));
             }

@@ -160,7 +160,7 @@ impl<'s, 't> Select<'s, 't> {
         let mut rows = self.rows(typer, self.whole.start);
         let having = tokens.end(self.whole.start, |at| at >= self.whole.end || tokens.key(at) == "having");
         if tokens.key(having) == "having" && !self.sees_output(having) {
-            let condition = tokens.text(&(having + 1..tokens.end(having + 1, |at| tokens.is_clause(at))));
+            let condition = tokens.text(&tokens.after(having));
             rows = rows.into_iter().map(|rows| rows.assuming(typer, condition)).collect();
         }
         let mut passed = self.passed();
@@ -194,7 +194,7 @@ impl<'s, 't> Select<'s, 't> {
         }
         let qualify = tokens.end(self.whole.start, |at| at >= self.whole.end || tokens.key(at) == "qualify");
         if tokens.key(qualify) == "qualify" && !self.sees_output(qualify) {
-            let parts = tokens.conjuncts(&(qualify + 1..tokens.end(qualify + 1, |at| tokens.is_clause(at))));
+            let parts = tokens.conjuncts(&tokens.after(qualify));
             let first = parts.iter().filter(|part| part.len() > 2 && tokens.is_one(part.end - 2));
             keys.extend(first.filter_map(|part| self.partition(&(part.start..part.end - 2), &passed)));
         }

@@ -136,7 +136,7 @@ impl<'s, 't> Select<'s, 't> {
         let table = self.tables().into_iter().find(|table| table.start == join + 1)?;
         let (alias, target) = self.view(&table)?;
         let word = tokens.end(table.start, |at| at >= table.end || matches!(tokens.key(at), "on" | "using"));
-        let condition = word + 1..tokens.end(word + 1, |at| tokens.is_clause(at));
+        let condition = tokens.after(word);
         let (own, other) = match (tokens.key(word), tokens.split(&condition, &["="]).as_slice()) {
             ("using", _) => tokens.column(&tokens.inside(word + 1)?).map(|column| (column, column.1))?,
             ("on", [one, two]) => match (tokens.column(one)?, tokens.column(two)?) {
@@ -146,11 +146,10 @@ impl<'s, 't> Select<'s, 't> {
             _ => return None,
         };
         let refers = |(name, facts): &(&str, &Facts)| {
-            let is_required = facts.schema.get(own.1).is_some_and(|column| !column.nullable);
             let mut references = facts.references.iter().filter(|reference| reference.column == own.1 && reference.target == other);
             *name != alias
                 && own.0.is_none_or(|view| view == *name)
-                && is_required
+                && facts.is_required(own.1)
                 && references.any(|reference| Some(&reference.contract) == target.source_of.as_ref())
         };
         self.views_at(join).iter().any(refers).then_some(())

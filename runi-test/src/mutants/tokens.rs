@@ -197,6 +197,11 @@ impl<'t> Tokens<'t> {
         }
     }
 
+    /// The expression after a keyword such as `where`, up to the next clause.
+    pub(super) fn after(&self, keyword: usize) -> Span {
+        keyword + 1..self.end(keyword + 1, |at| self.is_clause(at))
+    }
+
     /// The expression around a token, up to the next clauses or `separators`.
     pub(super) fn around(&self, at: usize, separators: &[&str]) -> Span {
         let stops = |at: usize| self.is_clause(at) || separators.contains(&self.key(at));

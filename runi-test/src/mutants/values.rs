@@ -2,8 +2,7 @@
 
 use super::facts::{Facts, Typer, is_exact};
 use super::tokens::{Kind, Span, Tokens};
-use runi_model::sql::literal;
-use runi_model::sql::quote_name;
+use runi_model::sql::{literal, quote_name};
 
 /// Excluding values one by one takes too long for more of them.
 const MAX_VALUES: usize = 16;

@@ -6,6 +6,7 @@ use super::source::Source;
 use super::sql::{reads_clock, with_clock};
 use crate::capture::{CaptureError, Captured, capture};
 use crate::golden::Before;
+use crate::pipelines::readers;
 use crate::synth::random::{index, of_text};
 use crate::table::Table;
 use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
@@ -291,18 +292,14 @@ impl<'a> Checker<'a> {
             .collect()
     }
 
-    /// The sources that read what a sink held before the run.
-    fn readers<'s>(&'s self, sink: &'s SinkNode) -> impl Iterator<Item = &'s Node> {
-        self.original.sources().filter(|(_, source)| source.previous && source.location.path == sink.location.path).map(|(node, _)| node)
-    }
-
     /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same input. `append` promises to add its rows,
     /// and with `since=`, a scenario relies on not reading its input again.
     fn tables(&self) -> impl Iterator<Item = &SinkNode> {
         let reads_once = self.original.sources().any(|(_, source)| source.reads_only_new());
-        let has_memory = self.sinks().any(|sink| self.readers(sink).next().is_some());
+        let has_memory = self.sinks().any(|sink| readers(self.original, sink).next().is_some());
         self.sinks().filter(move |sink| {
-            !(reads_once && has_memory) && (self.readers(sink).next().is_some() || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
+            !(reads_once && has_memory)
+                && (readers(self.original, sink).next().is_some() || sink.mode.keeps_rows() && sink.mode != WriteMode::Append)
         })
     }
 
@@ -313,7 +310,7 @@ impl<'a> Checker<'a> {
         let mut firsts = Vec::new();
         for sink in self.tables() {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
-            let empty = Table { columns: sink.columns.iter().map(|column| column.name.clone()).collect(), ..Table::default() };
+            let empty = Table::new(sink.columns.iter().map(|column| &column.name), Vec::new());
             inputs.before = Some(Before::new(sink, empty));
             firsts.push((sink, capture(&self.pipeline, &inputs)?));
         }
@@ -321,7 +318,8 @@ impl<'a> Checker<'a> {
         for (sink, first) in &firsts {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
             for (other, captured) in firsts.iter().filter(|(other, _)| other.name != sink.name) {
-                self.readers(other).try_for_each(|node| add_input(&mut inputs, &node.name, &all_rows(captured, other), usize::MAX))?;
+                readers(self.original, other)
+                    .try_for_each(|node| add_input(&mut inputs, &node.name, &all_rows(captured, other), usize::MAX))?;
             }
             inputs.before = Some(Before::new(sink, all_rows(first, sink)));
             let (second, when) = (Output::of(&capture(&self.pipeline, &inputs)?, sink), "after a second run on the same input");

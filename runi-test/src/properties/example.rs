@@ -28,7 +28,7 @@ impl Example {
         let named =
             sources.iter().zip(tables).enumerate().filter(|(at, (_, table))| !table.rows.is_empty() || *at == 0 && size(tables) == 0);
         let given = named.map(|(_, (source, table))| (source.name.clone(), table.clone())).collect();
-        Self { given, then: vec![(INVALID.to_owned(), Table { columns: vec!["rules".to_owned()], ..Table::default() })] }
+        Self { given, then: vec![(INVALID.to_owned(), Table::new(["rules"], Vec::new()))] }
     }
 
     /// As the compiler reads it.

@@ -1,6 +1,7 @@
 //! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine rows on purpose.
 
 use super::sql::{Part, mentions, parts};
+use crate::rules::key_name;
 use crate::suite::Suite;
 use runi_lang::check::Lookup;
 use runi_model::contract::{Accept, Contract, Duplicates, OnFail};
@@ -119,20 +120,16 @@ fn policies(contract: &mut Contract) -> Vec<(String, &mut Option<OnFail>)> {
         found.extend(policies.into_iter().filter_map(|(kind, policy)| Some((format!("{kind}:{}", field.name), policy?))));
         keys.extend(&mut rules.unique);
     }
-    found.extend(keys.into_iter().map(|key| (key_name(key.primary, &key.columns), &mut key.on_fail)));
+    found.extend(keys.into_iter().map(|key| (key_name(key), &mut key.on_fail)));
     found.extend(contract.rules.iter_mut().map(|rule| (format!("rule:{}", rule.title), &mut rule.on_fail)));
     found.extend(contract.references.iter_mut().map(|reference| (format!("references:{}", reference.column), &mut reference.on_fail)));
     found
 }
 
-fn key_name(is_primary: bool, columns: &[String]) -> String {
-    format!("{}:{}", if is_primary { "key" } else { "unique" }, columns.join(","))
-}
-
 /// Whether the rule is a key that keeps the first or the last of several rows.
 pub(super) fn chooses_a_row(contract: &Contract, rule: &str) -> bool {
     let mut keys = contract.keys.iter().chain(contract.fields.iter().filter_map(|field| field.rules.unique.as_ref()));
-    keys.any(|key| key.duplicates != Duplicates::RejectAll && key_name(key.primary, &key.columns) == rule)
+    keys.any(|key| key.duplicates != Duplicates::RejectAll && key_name(key) == rule)
 }
 
 /// Whether the contract says that rows may break this rule.

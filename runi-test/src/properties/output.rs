@@ -15,7 +15,7 @@ pub(super) fn add_input(inputs: &mut Inputs, name: &str, table: &Table, batch: u
     let chunks: Vec<&[Row]> = if table.rows.is_empty() { vec![&[]] } else { table.rows.chunks(batch).collect() };
     for (number, rows) in chunks.into_iter().enumerate() {
         let path = inputs.root.join(format!("{stem}-{number:06}.csv"));
-        let text = Table { columns: table.columns.clone(), rows: rows.to_vec(), ..Table::default() }.to_input();
+        let text = Table::new(&table.columns, rows.to_vec()).to_input();
         std::fs::write(&path, text).map_err(EngineError::io("write", &path))?;
     }
     inputs.locations.insert(name.to_owned(), Location::new(format!("{stem}-*.csv"), Table::input_format()));
@@ -34,7 +34,7 @@ pub(super) fn inputs(sources: &[Source], tables: &[Table], batch: usize) -> Resu
 pub(super) fn project(table: &Table, keep: impl Fn(&String) -> bool) -> Table {
     let kept: Vec<usize> = (0..table.columns.len()).filter(|at| keep(&table.columns[*at])).collect();
     let rows = table.rows.iter().map(|row| kept.iter().map(|at| row[*at].clone()).collect()).collect();
-    Table { columns: kept.iter().map(|at| table.columns[*at].clone()).collect(), rows, ..Table::default() }
+    Table::new(kept.iter().map(|at| &table.columns[*at]), rows)
 }
 
 /// The columns that an example can contain.

@@ -230,7 +230,7 @@ impl Search<'_> {
             captured.quarantined().into_iter().map(|row| vec![Some(row.stage), Some(row.rules.join("; "))]).collect::<Vec<_>>()
         };
         let (mut ours, mut theirs) = (reasons(&now), reasons(&later));
-        let quarantine = Table { columns: vec!["stage".to_owned(), "rules".to_owned()], rows: ours.clone(), ..Table::default() };
+        let quarantine = Table::new(["stage", "rules"], ours.clone());
         ours.sort();
         theirs.sort();
         // A column of the rows may hide one of the reasons.

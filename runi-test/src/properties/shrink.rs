@@ -20,7 +20,7 @@ pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>>
     let in_order = |(source, ExampleSource { table, .. }): (&Source, ExampleSource<'_>)| {
         let columns: Vec<String> = source.contract.fields.iter().map(|field| field.name.clone()).collect();
         let from: Vec<usize> = columns.iter().filter_map(|name| table.position(name)).collect();
-        Table { rows: table.rows.iter().map(|row| from.iter().map(|at| row[*at].clone()).collect()).collect(), columns, ..Table::default() }
+        Table::new(columns, table.rows.iter().map(|row| from.iter().map(|at| row[*at].clone()).collect()).collect())
     };
     Some(sources.iter().zip(examples).map(in_order).collect())
 }

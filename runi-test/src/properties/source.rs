@@ -1,15 +1,15 @@
 //! The rows of a source as text, and changes of their cells that keep its contract.
 
+use crate::rules::{compile_rules, explicit};
 use crate::table::{Row, Table};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use runi_engine::rules::ContractRules;
-use runi_engine::source::{contract_schema, plain};
+use runi_engine::source::plain;
+use runi_engine::sql::RunClock;
 use runi_engine::sql::types::to_arrow;
-use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::ir::Pipeline;
-use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 use std::collections::HashSet;
 
@@ -35,18 +35,10 @@ impl Source {
         let source = |(name, contract): &(&String, &Contract)| {
             let mut contract = (*contract).clone();
             contract.references.retain(|reference| found.iter().any(|(_, other)| other.name == reference.contract));
-            let mut of_row = Contract { fields: contract.fields.clone(), rules: contract.rules.clone(), ..Contract::new("Row") };
-            for field in &mut of_row.fields {
-                field.rules.unique = None;
-                if contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name)) {
-                    field.rules.required.get_or_insert(None);
-                }
-            }
-            let (schema, clock) = (contract_schema(&of_row), RunClock(chrono::Utc::now()));
-            let rules = ContractRules::compile(&of_row, &schema, &mut |sql| {
-                DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)
-            });
-            Ok(Self { name: (*name).clone(), contract, rules: rules.map_err(|error| error.to_string())?, schema })
+            let mut of_row = Contract { fields: explicit(&contract).fields, rules: contract.rules.clone(), ..Contract::new("Row") };
+            of_row.fields.iter_mut().for_each(|field| field.rules.unique = None);
+            let (schema, rules) = compile_rules(&of_row, RunClock(chrono::Utc::now())).map_err(|error| error.to_string())?;
+            Ok(Self { name: (*name).clone(), contract, schema, rules })
         };
         found.iter().map(source).collect()
     }

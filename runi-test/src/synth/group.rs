@@ -51,13 +51,9 @@ impl Group {
             let mut group = Self { fields, columns, judge: None, part: Contract::new(""), plans: Default::default() };
             if group.fields.len() > 1 {
                 let rules = contract.rules.iter().zip(&of_rules).filter(|(_, used)| used.iter().any(|at| group.fields.contains(at)));
-                let part = Contract {
-                    fields: group.fields.iter().map(|at| contract.fields[*at].clone()).collect(),
-                    rules: rules.map(|(rule, _)| rule.clone()).collect(),
-                    ..Contract::new("")
-                };
-                group.judge = Some(Judge::new(part.fields.clone(), part.rules.clone(), clock)?);
-                group.part = part;
+                group.part.rules = rules.map(|(rule, _)| rule.clone()).collect();
+                group.part.fields = group.fields.iter().map(|at| contract.fields[*at].clone()).collect();
+                group.judge = Some(Judge::new(group.part.fields.clone(), group.part.rules.clone(), clock)?);
             }
             Ok(group)
         };

@@ -1,12 +1,11 @@
 //! Lets the engine judge generated values, and draws those again that it rejects.
 
 use super::Result;
+use crate::rules::compile_rules;
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat, interleave};
 use arrow::datatypes::{DataType, SchemaRef};
-use runi_engine::error::EngineError;
 use runi_engine::rules::{ContractRules, Verdicts};
-use runi_engine::source::contract_schema;
 use runi_engine::sql::{CompiledExpr, DataFusionEngine, RunClock};
 use runi_model::contract::{Contract, Field, Rule};
 use runi_model::sql::Bindings;
@@ -23,14 +22,12 @@ pub(super) struct Judge {
 
 impl Judge {
     pub(super) fn new(fields: Vec<Field>, rules: Vec<Rule>, clock: RunClock) -> Result<Self> {
-        let contract = Contract { fields, rules, ..Contract::new("Synthetic") };
-        let schema = contract_schema(&contract);
-        let rules = ContractRules::compile(&contract, &schema, &mut |sql| compile(sql, &schema, clock))?;
+        let (schema, rules) = compile_rules(&Contract { fields, rules, ..Contract::new("Synthetic") }, clock)?;
         Ok(Self { schema, rules, clock })
     }
 
     pub(super) fn compile(&self, sql: &str) -> Option<CompiledExpr> {
-        compile(sql, &self.schema, self.clock).ok()
+        DataFusionEngine::shared().compile(sql, &self.schema, &Bindings::new(), self.clock).ok()
     }
 
     pub(super) fn batch(&self, columns: &[ArrayRef]) -> Result<RecordBatch> {
@@ -56,10 +53,6 @@ impl Judge {
         let names = |row| verdicts.broken(row).filter_map(|bit| Some(self.rules.rules().get(bit)?.name())).collect();
         Ok((0..verdicts.rows()).map(names).collect())
     }
-}
-
-fn compile(sql: &str, schema: &SchemaRef, clock: RunClock) -> std::result::Result<CompiledExpr, EngineError> {
-    DataFusionEngine::shared().compile(sql, schema, &Bindings::new(), clock)
 }
 
 /// The results of an expression as values of `ty`. They are null where it fails, for example with an overflow.

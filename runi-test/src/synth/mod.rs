@@ -36,6 +36,7 @@ pub use like::Profile;
 pub use locale::{LOCALES, Locale};
 pub use violations::{Violation, Violations};
 
+use crate::rules::explicit;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
@@ -157,7 +158,7 @@ impl<'a> Generator<'a> {
     pub fn new(name: &str, contracts: &'a [ContractEntry], options: &'a Options) -> std::result::Result<Self, SynthError> {
         let planner = Planner { contracts, options };
         let plan = || -> Result<Self> {
-            let contract = plan::explicit(planner.entry(name)?);
+            let contract = explicit(&planner.entry(name)?.binding.contract);
             let (schema, columns) = (contract_schema(&contract), planner.columns(&contract)?);
             let groups = Group::all(&contract, &columns, planner.clock())?;
             // One row shows a contradiction much sooner than many.

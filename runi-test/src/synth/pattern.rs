@@ -121,7 +121,7 @@ fn characters(class: &Class) -> Set {
 }
 
 /// The texts that match a pattern and have certain lengths.
-pub(super) struct Pattern {
+pub(crate) struct Pattern {
     /// The shapes of ordinary texts. There is at least one.
     shapes: Vec<Shape>,
     /// Shapes without a common text, each with the number of texts up to its end.

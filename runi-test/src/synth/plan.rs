@@ -11,6 +11,7 @@ use super::random::{derive, of_text};
 use super::scale::{scale, to_integers};
 use super::text::{Texts, lengths};
 use super::{DEFAULT_TARGET_ROWS, Failure, Options, Result, problems};
+use crate::rules::explicit;
 use arrow::array::{Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array};
 use arrow::compute::{concat, filter};
 use runi_engine::source::plain;
@@ -32,17 +33,6 @@ const AWKWARD: &str = "Zoë \"O'Neil\", 東京";
 pub(super) struct Planner<'a> {
     pub contracts: &'a [ContractEntry],
     pub options: &'a Options,
-}
-
-/// A contract in which the fields of the `@key` are required by a rule of their own, as they are for the engine.
-pub(super) fn explicit(entry: &ContractEntry) -> Contract {
-    let mut contract = entry.binding.contract.clone();
-    for field in &mut contract.fields {
-        if contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name)) {
-            field.rules.required.get_or_insert(None);
-        }
-    }
-    contract
 }
 
 impl Planner<'_> {
@@ -133,7 +123,7 @@ impl Planner<'_> {
         if let Some(start) = path.iter().position(|(contract, earlier)| *contract == from.name && *earlier == reference) {
             return Err(problems::circle(self, &path[start..]));
         }
-        let contract = explicit(self.entry(&reference.contract)?);
+        let contract = explicit(&self.entry(&reference.contract)?.binding.contract);
         let field = contract.field(&reference.target);
         let field = field.ok_or_else(|| Failure::internal(format!("`{}` has no field `{}`", contract.name, reference.target)))?;
         let given = self.options.rows_of.get(&contract.name).copied();

@@ -3,8 +3,9 @@
 use super::facts::fields_in;
 use super::group::Group;
 use super::pattern::MAX_LENGTH;
-use super::plan::{Planner, explicit};
+use super::plan::Planner;
 use super::{Failure, Result};
+use crate::rules::{explicit, tag_item};
 use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -79,7 +80,9 @@ impl RuleName {
         let contract = &entry.binding.contract;
         let item = match self {
             Self::Titled(title) => format!("rule/{}", contract.rules.iter().position(|rule| rule.title == *title).unwrap_or(0)),
-            Self::OfField("references", field) => tag("references", contract.references.iter().position(|one| one.column == *field)),
+            Self::OfField("references", field) => {
+                tag_item("references", contract.references.iter().position(|one| one.column == *field).unwrap_or(0))
+            }
             Self::OfField("enum", field) => format!("field/{field}/type"),
             Self::OfField(kind, field) => format!("field/{field}/@{kind}"),
         };
@@ -91,11 +94,6 @@ fn place(entry: &ContractEntry, item: &str) -> Place {
     Place::item(&*entry.path, format!("{}/{item}", entry.binding.contract.name))
 }
 
-/// The item of a tag that can be repeated.
-fn tag(name: &str, position: Option<usize>) -> String {
-    position.filter(|at| *at > 0).map_or_else(|| format!("@{name}"), |at| format!("@{name}#{}", at + 1))
-}
-
 fn problem(diagnostic: Diagnostic) -> Failure {
     Failure::Problem(Box::new(diagnostic))
 }
@@ -103,7 +101,7 @@ fn problem(diagnostic: Diagnostic) -> Failure {
 /// Finds the rules that keep `fields` from having values in `row`: it removes each rule without which there is still no row.
 pub(super) fn contradiction(planner: &Planner<'_>, name: &str, fields: &[String], row: u64) -> Result<Diagnostic> {
     let entry = planner.entry(name)?;
-    let whole = explicit(entry);
+    let whole = explicit(&entry.binding.contract);
     let mut contract = whole.clone();
     contract.fields.retain(|field| fields.contains(&field.name));
     contract.rules.retain(|rule| fields_in(&rule.sql, &whole).iter().all(|at| fields.contains(&whole.fields[*at].name)));
@@ -168,7 +166,9 @@ pub(super) fn too_few(entry: &ContractEntry, key: &[String], found: u64, rows: u
     let contract = &entry.binding.contract;
     let item = match contract.keys.iter().find(|known| known.columns == key) {
         Some(known) if known.primary => "@key".to_owned(),
-        Some(_) => tag("unique", contract.keys.iter().filter(|known| !known.primary).position(|known| known.columns == key)),
+        Some(_) => {
+            tag_item("unique", contract.keys.iter().filter(|known| !known.primary).position(|known| known.columns == key).unwrap_or(0))
+        }
         None => format!("field/{}/@unique", key.concat()),
     };
     let message = format!("{rows} rows need different values of `{}`, but only {found} were found", key.join("`, `"));

@@ -22,9 +22,7 @@ const ADJECTIVES: &str = "red,blue,green,small,large,quick,quiet,bright,early,la
 const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
 
 /// One way to generate the texts of a field. Its texts may still break a rule of the field.
-pub(crate) struct Texts(Kind);
-
-enum Kind {
+pub(crate) enum Texts {
     Pattern(Pattern),
     /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart when all combinations are used.
     Words {
@@ -70,19 +68,19 @@ impl Texts {
 
     /// How many different texts [`Texts::nth`] has.
     pub(crate) fn count(&self) -> u64 {
-        match &self.0 {
-            Kind::Pattern(pattern) => pattern.count(),
-            Kind::Words { separator: Some(_), .. } => 1 << 40,
-            Kind::Words { lists, .. } => combinations(lists),
+        match self {
+            Self::Pattern(pattern) => pattern.count(),
+            Self::Words { separator: Some(_), .. } => 1 << 40,
+            Self::Words { lists, .. } => combinations(lists),
         }
     }
 
     /// Different numbers give different texts.
     pub(crate) fn nth(&self, number: u64, seed: u64) -> String {
         let mut out = String::with_capacity(40);
-        match &self.0 {
-            Kind::Pattern(pattern) => pattern.nth(number, seed, &mut out),
-            Kind::Words { lists, separator, end, .. } => {
+        match self {
+            Self::Pattern(pattern) => pattern.nth(number, seed, &mut out),
+            Self::Words { lists, separator, end, .. } => {
                 let count = combinations(lists);
                 out.extend(combination(lists, shuffle(number, count, seed)));
                 if let Some(separator) = separator.filter(|_| number >= count) {
@@ -96,9 +94,9 @@ impl Texts {
 
     /// Writes a random text to `out`, which is empty.
     pub(super) fn any(&self, hash: u64, out: &mut String) {
-        match &self.0 {
-            Kind::Pattern(pattern) => pattern.any(hash, out),
-            Kind::Words { lists, end, .. } => {
+        match self {
+            Self::Pattern(pattern) => pattern.any(hash, out),
+            Self::Words { lists, end, .. } => {
                 for (at, list) in lists.iter().enumerate() {
                     out.extend(list.get(index(derive(hash, at as u64), list.len())).map(String::as_str));
                 }
@@ -109,7 +107,7 @@ impl Texts {
 
     /// If there are few texts: all of them, and the position of the one that [`Texts::any`] writes for a hash. Rows can share their bytes.
     pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
-        let Kind::Words { lists, end, table, .. } = &self.0 else { return None };
+        let Self::Words { lists, end, table, .. } = self else { return None };
         let count = Some(combinations(lists)).filter(|count| *count <= MAX_TABLE)?;
         let text = |number: u64| combination(lists, number).chain([*end]).collect::<String>();
         let choices: Vec<(u64, usize)> = (0..).zip(lists.iter().map(Vec::len)).filter(|(_, words)| *words > 1).collect();
@@ -120,9 +118,9 @@ impl Texts {
 
     /// The shortest and the longest text.
     pub(super) fn extremes(&self, seed: u64) -> Vec<String> {
-        match &self.0 {
-            Kind::Pattern(pattern) => pattern.extremes(seed).collect(),
-            Kind::Words { .. } => Vec::new(),
+        match self {
+            Self::Pattern(pattern) => pattern.extremes(seed).collect(),
+            Self::Words { .. } => Vec::new(),
         }
     }
 }
@@ -150,7 +148,7 @@ fn combination(lists: &[Vec<String>], number: u64) -> impl Iterator<Item = &str>
 }
 
 fn pattern(source: &str, lengths: Lengths, check: Option<CheckDigits>) -> Option<Texts> {
-    Pattern::new(source, lengths, check).map(|pattern| Texts(Kind::Pattern(pattern)))
+    Pattern::new(source, lengths, check).map(Texts::Pattern)
 }
 
 fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'static str) -> Texts {
@@ -158,7 +156,7 @@ fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'st
         let mut seen = HashSet::new();
         list.retain(|word| seen.insert(word.clone()));
     }
-    Texts(Kind::Words { lists, separator, end, table: OnceLock::new() })
+    Texts::Words { lists, separator, end, table: OnceLock::new() }
 }
 
 fn list(words: &str) -> Vec<String> {

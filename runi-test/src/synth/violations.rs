@@ -13,6 +13,7 @@ use super::problems::RuleName;
 use super::scale::from_integers;
 use super::text::lengths;
 use super::{Failure, Generator, Result, SynthError, assemble};
+use crate::rules::key_name;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array};
 use arrow::compute::{cast, concat_batches};
 use runi_engine::sql::types::to_arrow;
@@ -65,7 +66,7 @@ impl Generator<'_> {
         let mut lacks_rows = false;
         let of_fields = self.contract.fields.iter().filter_map(|field| field.rules.unique.as_ref());
         for key in of_fields.chain(&self.contract.keys).rev() {
-            let rule = format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","));
+            let rule = key_name(key);
             let Some(pair) = (free > 2).then(|| self.duplicate(key, free - 2, &judge)).transpose()?.flatten() else {
                 lacks_rows |= free <= 2;
                 unbroken.push(rule);

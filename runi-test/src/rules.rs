@@ -1,0 +1,38 @@
+//! The rules of contracts: their names, and their compiled form.
+
+use arrow::datatypes::SchemaRef;
+use runi_engine::error::EngineError;
+use runi_engine::rules::ContractRules;
+use runi_engine::source::contract_schema;
+use runi_engine::sql::{DataFusionEngine, RunClock};
+use runi_model::contract::{Contract, Key};
+use runi_model::sql::Bindings;
+
+/// The rules as the engine checks them, and the columns that they expect.
+pub(crate) fn compile_rules(contract: &Contract, clock: RunClock) -> Result<(SchemaRef, ContractRules), EngineError> {
+    let schema = contract_schema(contract);
+    let rules =
+        ContractRules::compile(contract, &schema, &mut |sql| DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock))?;
+    Ok((schema, rules))
+}
+
+/// A contract in which the fields of the `@key` are required by a rule of their own, as they are for the engine.
+pub(crate) fn explicit(contract: &Contract) -> Contract {
+    let mut contract = contract.clone();
+    for field in &mut contract.fields {
+        if contract.keys.iter().any(|key| key.primary && key.columns.contains(&field.name)) {
+            field.rules.required.get_or_insert(None);
+        }
+    }
+    contract
+}
+
+/// The name of a key in the quarantine.
+pub(crate) fn key_name(key: &Key) -> String {
+    format!("{}:{}", if key.primary { "key" } else { "unique" }, key.columns.join(","))
+}
+
+/// The item of a tag in the spans of its contract. `earlier` tags have the same name.
+pub(crate) fn tag_item(name: &str, earlier: usize) -> String {
+    if earlier == 0 { format!("@{name}") } else { format!("@{name}#{}", earlier + 1) }
+}
