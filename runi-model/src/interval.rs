@@ -98,12 +98,8 @@ impl Interval {
     #[must_use]
     pub fn bindings(self) -> Bindings {
         let value = |interval: Self| {
-            let date = Date::from_unix(interval.start());
-            let text = match self.unit {
-                IntervalUnit::Hour => format!("{date}T{:02}:00:00Z", interval.start().rem_euclid(DAY) / HOUR),
-                IntervalUnit::Day | IntervalUnit::Month => date.to_string(),
-            };
-            Binding::Value { ty: Self::bound_type(self.unit), text: Some(text) }
+            let rest = if self.unit == IntervalUnit::Hour { ":00:00Z" } else { "" };
+            Binding::Value { ty: Self::bound_type(self.unit), text: Some(format!("{}{rest}", interval.path_text())) }
         };
         vec![("start".to_owned(), value(self)), ("end".to_owned(), value(self.next()))]
     }

@@ -15,8 +15,8 @@ pub fn code(content: &str) -> String {
 #[must_use]
 pub fn text(content: &str) -> String {
     let mut out = String::with_capacity(content.len());
+    let closed = content.matches('`').count().is_multiple_of(2);
     for (index, part) in content.split('`').enumerate() {
-        let closed = content.matches('`').count().is_multiple_of(2);
         if index % 2 == 1 && closed {
             out.push_str(&code(part));
             continue;

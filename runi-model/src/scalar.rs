@@ -119,15 +119,10 @@ impl FromStr for Date {
         }
         let number = |range: std::ops::Range<usize>| text.get(range).and_then(|t| t.parse::<u16>().ok()).ok_or(EXPECTED);
         let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
-        let is_leap_year = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-        let days = match month {
-            1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-            4 | 6 | 9 | 11 => 30,
-            2 if is_leap_year => 29,
-            2 => 28,
-            _ => return Err("the month does not exist"),
-        };
-        if day == 0 || day > days {
+        if !(1..=12).contains(&month) {
+            return Err("the month does not exist");
+        }
+        if chrono::NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
             return Err("the month does not have this day");
         }
         Ok(Self { year, month: month as u8, day: day as u8 })

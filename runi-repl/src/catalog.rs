@@ -76,7 +76,7 @@ impl Catalog {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
                 let node = output(pipeline, sink);
                 let entry = Entry { pipeline: catalog.pipelines.len() + readers.len(), node: node.clone(), kind: "output", sink: Some(at) };
-                outputs.push((identifier(&format!("out_{}", sink.name)), pipeline.slug.clone(), entry));
+                outputs.push((node.name.clone(), pipeline.slug.clone(), entry));
                 let reader = Pipeline::new(pipeline.scenario.clone(), pipeline.origin.clone(), pipeline.environment.clone());
                 readers.push(Pipeline { nodes: vec![node], slug: pipeline.slug.clone(), during: pipeline.during.clone(), ..reader });
             }

@@ -4,11 +4,11 @@
 //! maintains one repository `catalog` there, with a tag for each workspace. Two workspaces never write the same tag.
 
 use crate::artifact::{Artifact, CONTRACTS};
+use crate::connection::Remote;
 use crate::error::ArtifactError;
 use crate::layout::Layout;
 use crate::oci::{Descriptor, Manifest, TITLE, VERSION};
 use crate::reference::{Place, Reference};
-use crate::remote::Remote;
 use runi_model::contract::Contract;
 use runi_model::name::slug;
 use runi_model::scalar::Version;

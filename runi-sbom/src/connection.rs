@@ -84,7 +84,7 @@ struct Token {
     may_write: bool,
 }
 
-pub(crate) struct Connection {
+pub(crate) struct Remote {
     runtime: Runtime,
     http: reqwest::Client,
     token: RefCell<Option<Token>>,
@@ -95,8 +95,8 @@ pub(crate) struct Connection {
     base: Url,
 }
 
-impl Connection {
-    pub(crate) fn open(host: &str, repository: &str) -> Result<Self, ArtifactError> {
+impl Remote {
+    pub(crate) fn connect(host: &str, repository: &str) -> Result<Self, ArtifactError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| failed(host, error))?;
         let server = if host == "docker.io" { "index.docker.io" } else { host };
         let address = |scheme: &str| Url::parse(&format!("{scheme}://{server}/v2/{repository}/")).map_err(|error| failed(host, error));
@@ -157,11 +157,11 @@ impl Connection {
     }
 
     async fn attempt(&self, request: &Request<'_>) -> Result<Option<Answer>, Failure> {
-        let (status, answer) = Self::send(request, self.prepare(request).await?).await?;
+        let (status, answer) = Self::exchange(request, self.prepare(request).await?).await?;
         self.judge(request, status, answer)
     }
 
-    async fn send(request: &Request<'_>, prepared: RequestBuilder) -> Result<(StatusCode, Answer), Failure> {
+    async fn exchange(request: &Request<'_>, prepared: RequestBuilder) -> Result<(StatusCode, Answer), Failure> {
         let allowed = |bytes: usize| TIMEOUT + Duration::from_secs((bytes / MIN_SPEED) as u64);
         let mut response = timeout(allowed(request.body.len()), prepared.send()).await??;
         let (status, start, mut body) = (response.status(), Instant::now(), Vec::new());
@@ -220,7 +220,7 @@ impl Connection {
     async fn new_token(&self, may_write: bool) -> Result<Option<String>, Failure> {
         let mut start = Request::new(Method::GET, self.base.clone(), "");
         start.url.set_path("/v2/");
-        let (status, answer) = Self::send(&start, self.http.get(start.url.clone())).await?;
+        let (status, answer) = Self::exchange(&start, self.http.get(start.url.clone())).await?;
         let Some(service) = answer.header(WWW_AUTHENTICATE).find_map(TokenService::parse) else {
             // A busy registry does not say how to log in.
             return if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
@@ -230,7 +230,7 @@ impl Connection {
             };
         };
         let request = Request::new(Method::GET, service.url(&self.base, &self.repository, may_write).map_err(Failure::Lasting)?, "");
-        let (status, answer) = Self::send(&request, self.login.add_to(self.http.get(request.url.clone()))).await?;
+        let (status, answer) = Self::exchange(&request, self.login.add_to(self.http.get(request.url.clone()))).await?;
         let answer =
             if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS { None } else { self.judge(&request, status, answer)? };
         answer.and_then(|answer| TokenService::token(&answer.body)).map(Some).ok_or_else(|| self.wrong_login())

@@ -1,10 +1,9 @@
 //! Small documents of a registry: lists of tags and manifests. They have a limit, because a registry could send endless ones.
 
 use crate::bundle;
-use crate::connection::{Answer, Request};
+use crate::connection::{Answer, Remote, Request};
 use crate::error::ArtifactError;
 use crate::oci::{Digest, INDEX, Index, MANIFEST};
-use crate::remote::Remote;
 use reqwest::header::LINK;
 use reqwest::{Method, Url};
 use runi_model::scalar::Version;
@@ -44,8 +43,8 @@ impl Remote {
 
     /// The bytes of a manifest. `reference` is a tag or a digest.
     pub(crate) fn manifest(&self, reference: &str) -> Result<Option<Vec<u8>>, ArtifactError> {
-        let url = self.connection.url(&format!("manifests/{reference}"))?;
-        let bytes = self.connection.call(&Request::new(Method::GET, url, &format!("{MANIFEST}, {INDEX}")))?.map(|answer| answer.body);
+        let url = self.url(&format!("manifests/{reference}"))?;
+        let bytes = self.call(&Request::new(Method::GET, url, &format!("{MANIFEST}, {INDEX}")))?.map(|answer| answer.body);
         let is_wrong = |bytes: &Vec<u8>| reference.parse::<Digest>().is_ok_and(|digest| Digest::of(bytes) != digest);
         match bytes {
             Some(bytes) if is_wrong(&bytes) => Err(ArtifactError::damaged(reference, "the registry has sent something else")),
@@ -78,11 +77,11 @@ impl Remote {
         accept: &str,
         mut read: impl FnMut(&[u8]) -> Result<Option<String>, ArtifactError>,
     ) -> Result<bool, ArtifactError> {
-        let (mut url, mut size): (Url, usize) = (self.connection.url(path)?, 0);
+        let (mut url, mut size): (Url, usize) = (self.url(path)?, 0);
         for page in 0..MAX_PAGES {
-            let Some(answer) = self.connection.call(&Request::new(Method::GET, url.clone(), accept))? else {
+            let Some(answer) = self.call(&Request::new(Method::GET, url.clone(), accept))? else {
                 // A part of a list could hide the newest version.
-                return if page == 0 { Ok(false) } else { Err(self.connection.failed(format!("a page of `{path}` is missing"))) };
+                return if page == 0 { Ok(false) } else { Err(self.failed(format!("a page of `{path}` is missing"))) };
             };
             size += answer.body.len();
             if size > MAX_LIST {
@@ -90,9 +89,9 @@ impl Remote {
             }
             let guessed = read(&answer.body)?;
             let Some(next) = next_page(&answer).or(guessed.as_deref()) else { return Ok(true) };
-            url = url.join(next).map_err(|error| self.connection.failed(error))?;
+            url = url.join(next).map_err(|error| self.failed(error))?;
         }
-        Err(self.connection.failed(format!("the list `{path}` does not end")))
+        Err(self.failed(format!("the list `{path}` does not end")))
     }
 }
 

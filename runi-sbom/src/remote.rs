@@ -4,7 +4,7 @@
 
 use crate::artifact::Artifact;
 use crate::bundle;
-use crate::connection::{Connection, Request};
+use crate::connection::{Remote, Request};
 use crate::error::ArtifactError;
 use crate::layout::{Layout, MAX_BLOB, json};
 use crate::oci::{Descriptor, Digest, INDEX, Index, MANIFEST, Manifest, PIPELINE, TAG};
@@ -14,18 +14,10 @@ use std::collections::BTreeMap;
 
 const ANY: &str = "*/*";
 
-pub(crate) struct Remote {
-    pub(crate) connection: Connection,
-}
-
 impl Remote {
-    pub(crate) fn connect(host: &str, repository: &str) -> Result<Self, ArtifactError> {
-        Ok(Self { connection: Connection::open(host, repository)? })
-    }
-
     /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests for the index, the artifact first.
     pub(crate) fn pull(&self, which: &Which, layout: &Layout) -> Result<Vec<Descriptor>, ArtifactError> {
-        let Connection { host, repository, .. } = &self.connection;
+        let Self { host, repository, .. } = self;
         let not_found = |what: &str| ArtifactError::NotFound(format!("`oci://{host}/{repository}` has no artifact{what}"));
         let reference = match which {
             Which::Newest => self.versions()?.into_iter().max().ok_or_else(|| not_found(""))?.to_string(),
@@ -86,14 +78,14 @@ impl Remote {
         // Nobody has verified the manifest that declares the size.
         let too_large = || ArtifactError::damaged(blob.name(), format!("it has {} bytes, and the limit is {MAX_BLOB}", blob.size));
         let limit = usize::try_from(blob.size).ok().filter(|size| *size <= MAX_BLOB).ok_or_else(too_large)?;
-        let url = self.connection.url(&format!("blobs/{}", blob.digest))?;
-        let answer = self.connection.call(&Request { limit, ..Request::new(Method::GET, url, ANY) })?;
+        let url = self.url(&format!("blobs/{}", blob.digest))?;
+        let answer = self.call(&Request { limit, ..Request::new(Method::GET, url, ANY) })?;
         answer.map(|answer| answer.body).ok_or_else(|| ArtifactError::damaged(blob.name(), "the registry does not have it"))
     }
 
     pub(crate) fn has_blob(&self, blob: &Descriptor) -> Result<bool, ArtifactError> {
-        let url = self.connection.url(&format!("blobs/{}", blob.digest))?;
-        Ok(self.connection.call(&Request::new(Method::HEAD, url, ANY))?.is_some())
+        let url = self.url(&format!("blobs/{}", blob.digest))?;
+        Ok(self.call(&Request::new(Method::HEAD, url, ANY))?.is_some())
     }
 
     /// Whether the artifact is published. It is an error if another one has its version.
@@ -130,7 +122,7 @@ impl Remote {
             self.has(artifact)?;
             self.send_manifest(&artifact.layout().read(artifact.descriptor())?, MANIFEST, version)?;
             if !self.has(artifact)? {
-                return Err(self.connection.failed(format!("it has not kept the version {version}")));
+                return Err(self.failed(format!("it has not kept the version {version}")));
             }
         }
         Ok(!is_published || !new.is_empty())
@@ -146,15 +138,15 @@ impl Remote {
         let parts = layout.read_manifest(manifest)?;
         for blob in parts.layers.iter().chain([&parts.config]) {
             if !self.has_blob(blob)? {
-                self.connection.upload(&blob.digest, &layout.read(blob)?)?;
+                self.upload(&blob.digest, &layout.read(blob)?)?;
             }
         }
         Ok(())
     }
 
     fn send_manifest(&self, body: &[u8], media_type: &str, reference: &str) -> Result<(), ArtifactError> {
-        let url = self.connection.url(&format!("manifests/{reference}"))?;
-        self.connection.call(&Request { body, ..Request::new(Method::PUT, url, media_type) }).map(|_| ())
+        let url = self.url(&format!("manifests/{reference}"))?;
+        self.call(&Request { body, ..Request::new(Method::PUT, url, media_type) }).map(|_| ())
     }
 
     fn add_to_fallback(&self, subject: &Digest, signatures: &[Descriptor]) -> Result<(), ArtifactError> {

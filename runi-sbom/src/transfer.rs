@@ -3,11 +3,11 @@
 
 use crate::archive;
 use crate::artifact::Artifact;
+use crate::connection::Remote;
 use crate::error::ArtifactError;
 use crate::layout::Layout;
 use crate::oci::{Descriptor, Digest, Index, PIPELINE, TAG};
 use crate::reference::{Place, Reference, Which};
-use crate::remote::Remote;
 use crate::verify::PREDICATE_TYPE;
 use runi_model::scalar::Version;
 use serde::Serialize;

@@ -153,22 +153,8 @@ impl Signatures {
 
 fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {
     let mut found = Signatures::default();
-    let bundles = match artifact.bundles() {
-        Ok(bundles) => bundles,
-        Err(error) => {
-            found.ignored.insert(error.to_string());
-            return found;
-        }
-    };
-    for bundle in bundles {
-        let bundle = match bundle {
-            Ok(bundle) => bundle,
-            Err(error) => {
-                found.ignored.insert(error.to_string());
-                continue;
-            }
-        };
-        match trusted(&bundle, trust) {
+    for bundle in artifact.bundles().unwrap_or_else(|error| vec![Err(error)]) {
+        match bundle.map_err(|error| error.to_string()).and_then(|bundle| trusted(&bundle, trust)) {
             Ok((_, statement)) if !statement.is_about(artifact.digest()) => {
                 found.ignored.insert("a signature is about another artifact".to_owned());
             }

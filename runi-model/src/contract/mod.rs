@@ -14,7 +14,7 @@ use crate::schema::{Column, Schema};
 use serde::{Deserialize, Serialize};
 
 /// The description of a dataset, without source offsets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Contract {
     /// Unique in the workspace.
     pub name: String,
@@ -237,27 +237,7 @@ pub struct Release {
 impl Contract {
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            doc: String::new(),
-            version: None,
-            owner: None,
-            classification: None,
-            compliance: Vec::new(),
-            compatibility: Compatibility::default(),
-            fields: Vec::new(),
-            keys: Vec::new(),
-            rules: Vec::new(),
-            references: Vec::new(),
-            freshness: None,
-            retention: None,
-            deprecated: None,
-            on_fail: OnFail::default(),
-            drift: DriftPolicy::default(),
-            renamed: Vec::new(),
-            reserved: Vec::new(),
-            accepted: Vec::new(),
-        }
+        Self { name: name.into(), ..Self::default() }
     }
 
     #[must_use]

@@ -1,9 +1,8 @@
 //! Invalid rules, references and masks of contracts, and reusable steps that do not match their signatures.
 
-use super::sinks::rename_help;
-use super::suggest::{nearest, quoted_list};
+use super::sinks::missing_column_help;
+use super::suggest::{quoted_list, similar_or};
 use crate::diagnostic::{Diagnostic, Place};
-use crate::sql::readable_name;
 use crate::types::DataType;
 
 codes! {
@@ -82,11 +81,10 @@ pub fn bad_pattern(place: Place, pattern: &str, why: &str) -> Diagnostic {
 
 #[must_use]
 pub fn unknown_format(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_FORMAT, place, format!("unknown format `{name}`")).with_label("not a known format");
-    match nearest(name, known) {
-        Some(similar) => diagnostic.with_help(format!("did you mean `{similar}`?")),
-        None => diagnostic.with_help(format!("use one of {}, or write a pattern with `@matches(\"…\")`", quoted_list(known))),
-    }
+    let help = format!("use one of {}, or write a pattern with `@matches(\"…\")`", quoted_list(known));
+    Diagnostic::new(&UNKNOWN_FORMAT, place, format!("unknown format `{name}`"))
+        .with_label("not a known format")
+        .with_help(similar_or(name, known, &help))
 }
 
 #[must_use]
@@ -158,12 +156,9 @@ pub fn step_form(place: Place, message: impl Into<String>, help: impl Into<Strin
 /// `known` are the columns at that point.
 #[must_use]
 pub fn missing_need(place: Place, step: &str, column: &str, ty: &DataType, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&MISSING_NEED, place, format!("the step `{step}` needs a column `{column}` of type `{ty}`"))
-        .with_label(format!("the rows have no column `{column}`"));
-    match nearest(column, known) {
-        Some(similar) => diagnostic.with_help(rename_help(similar, column)),
-        None => diagnostic.with_help(format!("add it in a step above: `@do {} = …`", readable_name(column))),
-    }
+    Diagnostic::new(&MISSING_NEED, place, format!("the step `{step}` needs a column `{column}` of type `{ty}`"))
+        .with_label(format!("the rows have no column `{column}`"))
+        .with_help(missing_column_help(column, known))
 }
 
 #[must_use]

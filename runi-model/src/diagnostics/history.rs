@@ -1,8 +1,8 @@
 //! Files that a comparison of two versions cannot analyze, and `@accept` tags that have no effect.
 
+use super::suggest::similar_or;
 use crate::compatibility::rules;
 use crate::diagnostic::{Diagnostic, Place};
-use crate::diagnostics::nearest;
 use crate::name::MANIFEST;
 
 codes! {
@@ -20,12 +20,8 @@ codes! {
 
 #[must_use]
 pub fn accept_unknown_rule(place: Place, contract: &str, rule: &str) -> Diagnostic {
-    let problem =
-        Diagnostic::new(&ACCEPT_UNKNOWN_RULE, place, format!("`@accept({rule})` on `{contract}` names an unknown compatibility rule"));
-    match nearest(rule, rules::all().map(|rule| rule.id)) {
-        Some(similar) => problem.with_help(format!("did you mean `{similar}`?")),
-        None => problem.with_help("run `runi explain --list` to see all rules"),
-    }
+    Diagnostic::new(&ACCEPT_UNKNOWN_RULE, place, format!("`@accept({rule})` on `{contract}` names an unknown compatibility rule"))
+        .with_help(similar_or(rule, rules::all().map(|rule| rule.id), "run `runi explain --list` to see all rules"))
 }
 
 #[must_use]

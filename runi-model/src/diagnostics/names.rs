@@ -1,6 +1,6 @@
 //! Names that are unknown, ambiguous or used twice, and invalid arguments.
 
-use super::suggest::{did_you_mean, nearest, quoted_list, replacement, suggest_name};
+use super::suggest::{did_you_mean, nearest, quoted_list, replacement, similar_or, suggest_name};
 use crate::diagnostic::{Applicability, Diagnostic, Place, TextRange};
 use crate::ir::ConnectorType;
 
@@ -296,7 +296,7 @@ pub fn ambiguous_column(place: Place, name: &str) -> Diagnostic {
 
 #[must_use]
 pub fn double_quoted_string(place: Place, text: &str) -> Diagnostic {
-    let literal = format!("'{}'", text.replace('\'', "''"));
+    let literal = crate::sql::literal(text);
     Diagnostic::new(&DOUBLE_QUOTED_STRING, place, format!("there is no column `\"{text}\"`"))
         .with_label("double quotes mark a name, not text")
         .with_help(format!("write text in single quotes: `{literal}`"))
@@ -307,14 +307,12 @@ pub fn double_quoted_string(place: Place, text: &str) -> Diagnostic {
 /// `known` are the alert targets of the environment.
 #[must_use]
 pub fn unknown_alert_target(place: Place, name: &str, environment: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_ALERT_TARGET, place, format!("the environment `{environment}` has no alert target `{name}`"))
-        .with_label("neither an alert target, nor a path, nor a URL");
-    match nearest(name, known) {
-        Some(similar) => diagnostic.with_help(format!("did you mean `{similar}`?")),
-        None => diagnostic.with_help(format!(
-            "add `{name} = \"alerts/{name}.jsonl\"` under `[env.{environment}.alerts]` in `Runi.toml`, or write a path or an `https://` URL"
-        )),
-    }
+    let help = format!(
+        "add `{name} = \"alerts/{name}.jsonl\"` under `[env.{environment}.alerts]` in `Runi.toml`, or write a path or an `https://` URL"
+    );
+    Diagnostic::new(&UNKNOWN_ALERT_TARGET, place, format!("the environment `{environment}` has no alert target `{name}`"))
+        .with_label("neither an alert target, nor a path, nor a URL")
+        .with_help(similar_or(name, known, &help))
 }
 
 /// `known` are the sinks of the scenario.

@@ -34,14 +34,10 @@ codes! {
 /// `known` are the columns that reach the sink; `declared` is the place of the field.
 #[must_use]
 pub fn sink_missing_column(place: Place, contract: &str, field: &str, known: &[String], declared: Place) -> Diagnostic {
-    let diagnostic =
-        Diagnostic::new(&SINK_MISSING_COLUMN, place, format!("`{contract}` needs `{field}`, but the rows at this sink do not have it"))
-            .with_label(format!("no column `{field}`"))
-            .with_secondary(declared, "declared here");
-    match nearest(field, known) {
-        Some(similar) => diagnostic.with_help(rename_help(similar, field)),
-        None => diagnostic.with_help(format!("add it in a step above: `@do {} = …`", readable_name(field))),
-    }
+    Diagnostic::new(&SINK_MISSING_COLUMN, place, format!("`{contract}` needs `{field}`, but the rows at this sink do not have it"))
+        .with_label(format!("no column `{field}`"))
+        .with_secondary(declared, "declared here")
+        .with_help(missing_column_help(field, known))
 }
 
 #[must_use]
@@ -53,9 +49,13 @@ pub fn dropped_columns(place: Place, contract: &str, columns: &[String]) -> Diag
         .with_help(format!("add {them} to the contract, or drop {them} in a step above: `@do drop {}`", names.join(", ")))
 }
 
-/// How to rename a column.
-pub(super) fn rename_help(from: &str, to: &str) -> String {
-    format!("rename `{from}` in a step above: `@do rename {} to {}`", readable_name(from), readable_name(to))
+/// How to get a column that is not among the `known` ones.
+pub(super) fn missing_column_help(column: &str, known: &[String]) -> String {
+    let name = readable_name(column);
+    match nearest(column, known) {
+        Some(similar) => format!("rename `{similar}` in a step above: `@do rename {} to {name}`", readable_name(similar)),
+        None => format!("add it in a step above: `@do {name} = …`"),
+    }
 }
 
 /// How to convert a column.

@@ -26,6 +26,11 @@ pub(super) fn did_you_mean(diagnostic: Diagnostic, text: &str, applicability: Ap
     diagnostic.with_help(format!("did you mean `{text}`?")).with_replacement(applicability, text)
 }
 
+/// A help that suggests the most similar known name, without a fix. It is `otherwise` when no known name is similar.
+pub(super) fn similar_or<'k, S: AsRef<str> + ?Sized + 'k>(name: &str, known: impl IntoIterator<Item = &'k S>, otherwise: &str) -> String {
+    nearest(name, known).map_or_else(|| otherwise.to_owned(), |similar| format!("did you mean `{similar}`?"))
+}
+
 /// Names in backticks, joined by commas. Only the first eight are shown.
 #[must_use]
 pub fn quoted_list(names: &[String]) -> String {

@@ -1,7 +1,7 @@
 //! Invalid SQL, and values and columns of the wrong type.
 
 use super::sinks::conversion_help;
-use super::suggest::{nearest, quoted_list};
+use super::suggest::{quoted_list, similar_or};
 use crate::diagnostic::{Diagnostic, Place};
 use crate::sql::readable_name;
 use crate::types::DataType;
@@ -172,10 +172,7 @@ pub fn impossible_comparison(place: Place, column: &str, text: &str, values: &[S
             .with_label("the result is always null")
             .with_help(format!("write `{name} is null` or `{name} is not null`"));
     }
-    let diagnostic =
-        Diagnostic::new(&IMPOSSIBLE_COMPARISON, place, format!("`{column}` is never `{text}`")).with_label("not a value of the enum");
-    match nearest(text, values) {
-        Some(similar) => diagnostic.with_help(format!("did you mean `{similar}`?")),
-        None => diagnostic.with_help(format!("the values are {}", quoted_list(values))),
-    }
+    Diagnostic::new(&IMPOSSIBLE_COMPARISON, place, format!("`{column}` is never `{text}`"))
+        .with_label("not a value of the enum")
+        .with_help(similar_or(text, values, &format!("the values are {}", quoted_list(values))))
 }

@@ -2,6 +2,7 @@
 
 use super::suggest::{nearest, replacement};
 use crate::diagnostic::{Diagnostic, Place};
+use crate::text::quoted;
 
 codes! {
     INVALID_TOML = "E0601", "invalid-toml", Error;
@@ -52,8 +53,7 @@ pub fn unknown_key(place: Place, name: &str, of: &str, known: &[&str]) -> Diagno
     if known.len() > 12 {
         return problem.with_help("remove it");
     }
-    let keys: Vec<String> = known.iter().map(|key| format!("`{key}`")).collect();
-    problem.with_help(format!("the keys are {}", keys.join(", ")))
+    problem.with_help(format!("the keys are {}", quoted(known)))
 }
 
 /// `what` is the key, and `wanted` describes its value, such as `a string`.

@@ -103,10 +103,15 @@ fn mysql_database(url: &str) -> Option<String> {
     let rest = url.strip_prefix("mysql://").or_else(|| url.strip_prefix("mariadb://")).filter(|rest| !rest.contains('#'))?;
     let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
     let is_known = |setting: &str| setting.is_empty() || setting.starts_with("sslmode=") || setting.starts_with("sslrootcert=");
-    let (server, name) = rest.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
+    server_address("mysql", rest, ":3306").filter(|_| settings.split('&').all(is_known))
+}
+
+/// The address of a database with `user@server/name`. It has no user, and no port if this is the default one.
+pub(super) fn server_address(scheme: &str, text: &str, default_port: &str) -> Option<String> {
+    let (server, name) = text.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
     let server = server.rsplit_once('@').map_or(server, |(_, server)| server).to_ascii_lowercase();
-    let server = server.strip_suffix(":3306").unwrap_or(&server);
-    (!server.is_empty() && settings.split('&').all(is_known)).then(|| format!("mysql://{server}/{name}"))
+    let server = server.strip_suffix(default_port).unwrap_or(&server);
+    (!server.is_empty()).then(|| format!("{scheme}://{server}/{name}"))
 }
 
 impl Location {

@@ -1,6 +1,6 @@
 //! Where data is, and how it is encoded there.
 
-use super::database::on_server;
+use super::database::{on_server, server_address};
 use super::{FixedWidth, Layout, Shape, Sheet, System};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -182,10 +182,7 @@ pub fn database(url: &str) -> Option<String> {
     if settings.split('&').any(|setting| elsewhere(setting.split('=').next().unwrap_or_default())) {
         return None;
     }
-    let (server, name) = rest.split(['?', '#']).next()?.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
-    let server = server.rsplit_once('@').map_or(server, |(_, server)| server).to_ascii_lowercase();
-    let server = server.strip_suffix(":5432").unwrap_or(&server);
-    (!server.is_empty()).then(|| format!("{POSTGRES}://{server}/{name}"))
+    server_address(POSTGRES, rest.split(['?', '#']).next()?, ":5432")
 }
 
 /// Whether the URL of a database contains a password, which belongs to a secret.

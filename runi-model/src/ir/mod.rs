@@ -77,7 +77,7 @@ impl NodeId {
 }
 
 /// One scenario, ready to run. As JSON it is a versioned document, which an engine on another machine can read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Pipeline {
     pub version: DocumentVersion<1>,
     pub feature: String,
@@ -156,39 +156,7 @@ impl Pipeline {
     /// A pipeline without a feature and without nodes.
     #[must_use]
     pub fn new(scenario: impl Into<String>, origin: Origin, environment: impl Into<String>) -> Self {
-        Self {
-            version: DocumentVersion,
-            feature: String::new(),
-            scenario: scenario.into(),
-            slug: String::new(),
-            origin,
-            layer: None,
-            domain: None,
-            herd: None,
-            labels: Vec::new(),
-            environment: environment.into(),
-            variables: Bindings::new(),
-            interval: None,
-            schedule: None,
-            retry: None,
-            timeout: None,
-            resources: None,
-            step_resources: BTreeMap::new(),
-            during: None,
-            stream: None,
-            nodes: Vec::new(),
-            sinks: Vec::new(),
-            checks: Vec::new(),
-            quality: Vec::new(),
-            asserts: Vec::new(),
-            alerts: Vec::new(),
-            goldens: Vec::new(),
-            synthetic: None,
-            mask_key: None,
-            encryption_key: None,
-            raw_quarantine: false,
-            lineage: Vec::new(),
-        }
+        Self { scenario: scenario.into(), origin, environment: environment.into(), ..Self::default() }
     }
 
     /// The name of a node.

@@ -171,12 +171,8 @@ fn number_len(rest: &str) -> usize {
 fn quoted_len(rest: &str, quote: char) -> usize {
     let mut chars = rest.char_indices().skip(1).peekable();
     while let Some((at, c)) = chars.next() {
-        if c == quote {
-            if chars.peek().is_some_and(|(_, next)| *next == quote) {
-                chars.next();
-            } else {
-                return at + 1;
-            }
+        if c == quote && chars.next_if(|(_, next)| *next == quote).is_none() {
+            return at + 1;
         }
     }
     rest.len()

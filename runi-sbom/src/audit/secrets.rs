@@ -1,7 +1,7 @@
 //! Finds secrets by the form that their issuers give them, or by the name that they are assigned to.
 
 use regex::Regex;
-use runi_model::diagnostic::{At, Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::security::plain_secret;
 use runi_model::name::MANIFEST;
 use std::sync::LazyLock;
@@ -53,14 +53,12 @@ pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
 
 /// Replaces what was found by as many `*`.
 pub(super) fn hide(text: &mut String, found: &[Diagnostic]) {
-    for finding in found {
-        if let At::Range(range) = &finding.place.at {
-            let range = usize::from(range.start())..usize::from(range.end());
-            // Two forms can overlap.
-            let stars = "*".repeat(range.len());
-            if text.is_char_boundary(range.start) && text.is_char_boundary(range.end) {
-                text.replace_range(range, &stars);
-            }
+    for range in found.iter().filter_map(|finding| finding.place.text_range()) {
+        let range = usize::from(range.start())..usize::from(range.end());
+        // Two forms can overlap.
+        let stars = "*".repeat(range.len());
+        if text.is_char_boundary(range.start) && text.is_char_boundary(range.end) {
+            text.replace_range(range, &stars);
         }
     }
 }

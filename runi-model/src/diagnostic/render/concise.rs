@@ -1,16 +1,16 @@
 //! One line per diagnostic: `path:line:column: error[E0101] message`.
 
-use super::{Positions, Sources, span};
+use super::{Positions, Sources};
 use crate::diagnostic::Diagnostic;
 use std::fmt::Write as _;
 
 #[must_use]
-pub fn concise(diagnostics: &[Diagnostic], sources: &dyn Sources) -> String {
+pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
     let mut positions = Positions::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
         let path = &diagnostic.place.path;
-        let place = match span(&mut positions, &diagnostic.place) {
+        let place = match positions.span(&diagnostic.place) {
             Some((start, _)) => format!("{path}:{}:{}: ", start.line, start.column),
             None if path.is_empty() => String::new(),
             None => format!("{path}: "),

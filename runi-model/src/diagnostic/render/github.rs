@@ -1,6 +1,6 @@
 //! Workflow commands of GitHub Actions: `::error file=…,line=…,col=…,title=…::message`.
 
-use super::{Positions, Sources, repository_path, span};
+use super::{Positions, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::diagnostics::find;
 use std::fmt::Write as _;
@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 /// One annotation per diagnostic. `prefix` is put before every path: the workspace's directory in its repository with a trailing `/`, or
 /// an empty string.
 #[must_use]
-pub fn github(diagnostics: &[Diagnostic], sources: &dyn Sources, prefix: &str) -> String {
+pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
     let mut positions = Positions::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
@@ -20,7 +20,7 @@ pub fn github(diagnostics: &[Diagnostic], sources: &dyn Sources, prefix: &str) -
         if !diagnostic.place.path.is_empty() {
             properties.push(format!("file={}", escape_github_property(&repository_path(prefix, &diagnostic.place.path))));
         }
-        if let Some((start, end)) = span(&mut positions, &diagnostic.place) {
+        if let Some((start, end)) = positions.span(&diagnostic.place) {
             properties.push(format!("line={},col={},endLine={}", start.line, start.column, end.line));
             if start.line == end.line {
                 // GitHub would apply the end column of another line to the first line.

@@ -1,13 +1,13 @@
 //! A JSON array of diagnostics.
 
-use super::{Positions, Sources, span};
+use super::{Positions, Sources};
 use crate::diagnostic::{Diagnostic, Fix, Place};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
 
 /// An indented JSON array with a trailing line break.
 #[must_use]
-pub fn json(diagnostics: &[Diagnostic], sources: &dyn Sources) -> String {
+pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
     let mut out = serde_json::to_string_pretty(&json_value(diagnostics, sources)).unwrap_or_default();
     out.push('\n');
     out
@@ -15,7 +15,7 @@ pub fn json(diagnostics: &[Diagnostic], sources: &dyn Sources) -> String {
 
 /// As [`json`], for callers that embed the diagnostics in a larger document.
 #[must_use]
-pub fn json_value(diagnostics: &[Diagnostic], sources: &dyn Sources) -> Value {
+pub fn json_value(diagnostics: &[Diagnostic], sources: &Sources) -> Value {
     let mut positions = Positions::new(sources);
     Value::Array(diagnostics.iter().map(|diagnostic| object(diagnostic, &mut positions)).collect())
 }
@@ -49,7 +49,7 @@ fn fix_object(fix: &Fix, positions: &mut Positions<'_>) -> Value {
 
 fn place(place: &Place, positions: &mut Positions<'_>) -> Value {
     let mut object = value!({ "path": place.path });
-    if let Some((start, end)) = span(positions, place) {
+    if let Some((start, end)) = positions.span(place) {
         object["start"] = value!({ "line": start.line, "column": start.column });
         object["end"] = value!({ "line": end.line, "column": end.column });
     }

@@ -15,22 +15,12 @@ pub use json::{json, json_value};
 pub use position::{LineIndex, Position};
 pub use sarif::{artifact_location, sarif, sarif_log, uri};
 
-use super::Place;
 use position::Positions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The texts of files, for renderers.
-pub trait Sources {
-    /// If this returns `None`, the places in the file are shown without line numbers.
-    fn text(&self, path: &str) -> Option<&str>;
-}
-
-impl Sources for BTreeMap<String, Arc<str>> {
-    fn text(&self, path: &str) -> Option<&str> {
-        self.get(path).map(AsRef::as_ref)
-    }
-}
+/// The texts of files, by path. Places in other files are shown without line numbers.
+pub type Sources = BTreeMap<String, Arc<str>>;
 
 /// Converts a path relative to the workspace to one relative to the repository. `prefix` is the workspace's directory with a trailing `/`.
 ///
@@ -48,13 +38,6 @@ pub fn repository_path(prefix: &str, path: &str) -> String {
     }
     directories.push(rest);
     directories.join("/")
-}
-
-/// Start and end of a place, if it has a range and the text of its file is known.
-fn span(positions: &mut Positions<'_>, place: &Place) -> Option<(Position, Position)> {
-    let range = place.text_range()?;
-    let index = positions.line_index(&place.path)?;
-    Some((index.position(range.start()), index.position(range.end())))
 }
 
 #[cfg(test)]
@@ -78,11 +61,11 @@ mod tests {
 #[cfg(test)]
 pub(crate) mod samples {
     use super::*;
-    use crate::diagnostic::{Applicability, Diagnostic, TextRange};
+    use crate::diagnostic::{Applicability, Diagnostic, Place, TextRange};
     use crate::diagnostics::workspace::{UNKNOWN_KEY, UNUSED_REBIND};
 
     /// A problem behind a multi-byte character, and one without a range.
-    pub(crate) fn samples() -> (Vec<Diagnostic>, BTreeMap<String, Arc<str>>) {
+    pub(crate) fn samples() -> (Vec<Diagnostic>, Sources) {
         let text = "[workspace]\n\"é\" = 1; nmae = 2\n";
         let start = text.find("nmae").map(|at| at as u32).unwrap_or_default();
         let range = TextRange::new(start.into(), (start + 4).into());

@@ -1,7 +1,7 @@
 //! Converts byte offsets to lines and columns.
 
 use super::Sources;
-use crate::diagnostic::TextSize;
+use crate::diagnostic::{Place, TextSize};
 use std::collections::BTreeMap;
 
 /// Line and column start at 1; columns count characters, not bytes.
@@ -37,20 +37,21 @@ impl<'t> LineIndex<'t> {
 
 /// Caches the line index of each file.
 pub(super) struct Positions<'s> {
-    sources: &'s dyn Sources,
-    indexes: BTreeMap<String, Option<LineIndex<'s>>>,
+    sources: &'s Sources,
+    indexes: BTreeMap<&'s str, LineIndex<'s>>,
 }
 
 impl<'s> Positions<'s> {
-    pub(super) fn new(sources: &'s dyn Sources) -> Self {
+    pub(super) fn new(sources: &'s Sources) -> Self {
         Self { sources, indexes: BTreeMap::new() }
     }
 
-    pub(super) fn line_index(&mut self, path: &str) -> Option<&LineIndex<'s>> {
-        if !self.indexes.contains_key(path) {
-            self.indexes.insert(path.to_owned(), self.sources.text(path).map(LineIndex::new));
-        }
-        self.indexes.get(path)?.as_ref()
+    /// Start and end of a place, if it has a range and the text of its file is known.
+    pub(super) fn span(&mut self, place: &Place) -> Option<(Position, Position)> {
+        let range = place.text_range()?;
+        let (path, text) = self.sources.get_key_value(&place.path)?;
+        let index = self.indexes.entry(path.as_str()).or_insert_with(|| LineIndex::new(text));
+        Some((index.position(range.start()), index.position(range.end())))
     }
 }
 

@@ -1,6 +1,6 @@
 //! SARIF 2.1.0, for code scanning tools.
 
-use super::{Positions, Sources, repository_path, span};
+use super::{Positions, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Fix, Place};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
@@ -11,7 +11,7 @@ const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 /// One run, with a result per diagnostic and a rule per code. `prefix` is put before every path, because code scanning expects paths
 /// relative to the repository: the workspace's directory with a trailing `/`, or an empty string.
 #[must_use]
-pub fn sarif(diagnostics: &[Diagnostic], sources: &dyn Sources, prefix: &str) -> String {
+pub fn sarif(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
     let mut positions = Positions::new(sources);
     let ids: Vec<&str> = diagnostics.iter().map(|d| d.code.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
     let rules: Vec<Value> = ids.iter().map(|id| rule(id)).collect();
@@ -97,7 +97,7 @@ fn location(place: &Place, message: &str, id: Option<usize>, positions: &mut Pos
 }
 
 fn region(place: &Place, positions: &mut Positions<'_>) -> Option<Value> {
-    let (start, end) = span(positions, place)?;
+    let (start, end) = positions.span(place)?;
     Some(value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }))
 }
 
