@@ -22,7 +22,7 @@ const KNOWN_OUTPUTS: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Output {
     sink: String,
-    place: String,
+    pub place: String,
     contract: String,
     version: String,
 }

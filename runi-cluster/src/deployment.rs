@@ -221,6 +221,19 @@ impl Deployment {
         })
     }
 
+    /// Names a new stream that writes where one of `before` does which is not declared any more. Its run could not notice this, because it
+    /// sees only its own state.
+    pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
+        let gone = before.scenarios.iter().filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
+        let places: BTreeSet<&String> = gone.flat_map(|(_, old)| &old.outputs).map(|output| &output.place).collect();
+        let mut new = self.scenarios.iter().filter(|(name, new)| new.is_stream && !before.scenarios.contains_key(*name));
+        let (name, _) = new.find(|(_, new)| new.outputs.iter().any(|output| places.contains(&output.place)))?;
+        Some(format!(
+            "the new stream `{name}` would start with its oldest records, and add them to the output of a stream that is gone; give it its old \
+             title, or, if it has other rows, first remove the old one alone with `runi apply --remove`"
+        ))
+    }
+
     /// Compares it with what the cluster runs, which has the given revision.
     pub(crate) fn plan(&self, before: Option<&Self>, revision: u64, drifted: &BTreeSet<String>) -> Plan {
         let affected = self.affected(before, drifted);

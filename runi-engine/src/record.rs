@@ -28,6 +28,8 @@ pub struct RunLog {
 
 /// Relative to `.runi`.
 const LOG: &str = "runs/log.jsonl";
+/// What other scenarios have written, for a scenario that does not share their log.
+const WRITERS: &str = "runs/writers.json";
 
 /// The alerts of a run. They have their own line because they are sent after the run is logged.
 #[derive(Debug, Serialize, Deserialize)]
@@ -221,10 +223,27 @@ pub(crate) struct KnownOutputs {
 
 impl LastOutputs {
     /// For a run of a cluster, whose log has no other scenarios. Each text is a list of [`Written`] as JSON, and later ones count.
-    #[must_use]
-    pub fn of_others(lists: &[String]) -> Self {
-        let all = lists.iter().filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok()).flatten();
-        Self(Mutex::new(KnownOutputs { read: 0, by_path: all.map(|(path, digest, batch)| (path, (digest, batch))).collect() }))
+    ///
+    /// The same bytes must keep their identity, or their rows would be added again. So the scenario remembers what the cluster forgets, and
+    /// ignores the writer of bytes that it has read without one.
+    ///
+    /// # Errors
+    /// When the state at `root` cannot be read or written.
+    pub fn of_others(root: &Path, lists: &[String]) -> Result<Self, EngineError> {
+        let path = state::writable_path(root, WRITERS)?;
+        let stored = if_found(std::fs::read(&path)).map_err(EngineError::io("read", &path))?.unwrap_or_default();
+        let mut by_path: HashMap<String, (String, BatchRecord)> = serde_json::from_slice(&stored).unwrap_or_default();
+        if !lists.is_empty() {
+            let last = RunLog::at(root).records()?.into_iter().rfind(|record| record.batch.is_some());
+            let was_read = |digest: &String| last.iter().flat_map(|last| &last.inputs).any(|input| input.digest == *digest);
+            for (output, digest, batch) in lists.iter().filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok()).flatten() {
+                if !was_read(&digest) || by_path.get(&output).is_some_and(|(known, _)| *known == digest) {
+                    by_path.insert(output, (digest, batch));
+                }
+            }
+            state::write_file(&path, &serde_json::to_vec(&by_path).unwrap_or_default()).map_err(EngineError::io("write", &path))?;
+        }
+        Ok(Self(Mutex::new(KnownOutputs { read: 0, by_path })))
     }
 
     /// Reads the new lines in the log of the workspace at `root`.

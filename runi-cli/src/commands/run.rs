@@ -153,7 +153,9 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.workers = args.workers.map(usize::from);
     options.memory_limit = args.memory;
     options.slices = crate::slice::steps();
-    options.last_outputs = Arc::new(LastOutputs::of_others(crate::slice::WRITTEN.get_or_init(Vec::new)));
+    if let Some(written) = crate::slice::WRITTEN.get() {
+        options.last_outputs = Arc::new(LastOutputs::of_others(&options.root, written)?);
+    }
     options.connectors = connectors;
     options.secrets = workspace::secrets(&workspace, selected.pipelines.iter().flat_map(Pipeline::secrets));
     options.interrupt = interrupt_flag();

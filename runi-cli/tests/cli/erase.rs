@@ -426,3 +426,20 @@ fn errors_about_partitions_do_not_have_their_values() {
         assert!(failed.stderr.contains("email=") && !failed.stderr.contains("=eve"), "{}", failed.stderr);
     }
 }
+
+#[test]
+fn the_end_of_a_chain_adds_no_row_twice() {
+    let copy = |name: &str, from: &str, sink: &str| {
+        format!(
+            "\n\nScenario: {name}\n  @source(type=csv, path=\"out/{from}.csv\", contract=Readable) as rows\n  @sink({sink}, contract=Readable)"
+        )
+    };
+    let (middle, end) =
+        (copy("Middle", "x", "type=csv, path=\"out/y.csv\""), copy("End", "y", "type=delta, path=\"out/all\", mode=append"));
+    let space = table_of(&format!("@sink(type=csv, path=\"out/x.csv\", contract=Readable){middle}{end}"));
+    space.write("in/customers.csv", "id,email,age,invited_by\n1,bo@example.com,1,\n2,cy@example.com,2,\n");
+    space.runi(&["run"]).exits(0);
+    space.runi(&["erase", "Customer.email=bo@example.com", "--yes"]).exits(1);
+    space.runi(&["run", "middle", "end"]).exits(0);
+    assert_eq!(column(&space, "out/all", "id"), ["2", "7", "8"]);
+}

@@ -99,6 +99,9 @@ impl ClusterService {
         }
         let known = json::<Deployment>(&cluster.barn, &deployment_key(&wanted.workspace, environment))?;
         let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+        if let Some(reason) = known.as_ref().and_then(|known| wanted.renamed_stream(known)) {
+            return Err(Status::failed_precondition(reason));
+        }
         let mut plan = self.scenario_plan(wanted, known.as_ref(), revision, keep_drift)?;
         let mut revisions = BTreeMap::new();
         plan.actions.extend(self.herd_actions(&declared, &mut revisions)?);

@@ -140,9 +140,9 @@ impl Reader {
         self.node().is_some_and(|(_, source)| source.only_new && source.location.format == Format::Delta)
     }
 
+    /// A scenario that only overwrites does, too: those that read its outputs compare what it has read.
     fn compares_digests(&self) -> bool {
-        let adds_rows = self.pipeline.sinks.iter().any(|sink| sink.mode.keeps_rows());
-        adds_rows && !self.follows_versions() && self.node().is_some_and(|(_, source)| source.since.is_none())
+        !self.follows_versions() && self.node().is_some_and(|(_, source)| source.since.is_none())
     }
 
     /// Fails if the source has `since=last`, and still needs the files of a Delta table as they are.

@@ -380,4 +380,10 @@ fn a_reader_adds_no_rows_again_when_its_writer_has_read_the_same() {
         cluster.text(space.root(), &["apply", "--wait"]);
         assert_eq!(space.table("out/all").len(), rows);
     }
+    // Without its writer, the file is still the same.
+    let feature = space.text("features/copy.dsl");
+    space.write("features/copy.dsl", format!("Feature: F\n\n{}", &feature[feature.find("Scenario: add").unwrap()..]));
+    cluster.text(space.root(), &["apply", "--remove", "--wait"]);
+    cluster.text(space.root(), &["trigger", "--wait"]);
+    assert_eq!(space.table("out/all").len(), 2);
 }

@@ -169,6 +169,16 @@ fn an_alert_of_a_later_batch_that_could_not_be_sent_is_shown() {
 }
 
 #[test]
+fn a_renamed_stream_does_not_add_its_rows_again() {
+    let space = clicks();
+    let cluster = Cluster::start(space.root());
+    cluster.text(space.root(), &["apply", "--wait"]);
+    space.replace("features/all.dsl", "Scenario: clicks", "Scenario: taps");
+    let refused = super::errors(&cluster.run(space.root(), &["apply", "--remove"]));
+    assert!(refused.contains("the new stream `taps` would start with its oldest records"), "{refused}");
+}
+
+#[test]
 fn a_stream_moves_when_its_agent_is_drained_or_lost() {
     let space = clicks();
     let root = space.root();
