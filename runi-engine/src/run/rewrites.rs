@@ -166,7 +166,12 @@ impl Reader {
             let file = FileRecord { name: self.pipeline.node_name(self.source).to_owned(), path, bytes, digest, rows: records };
             (crate::digest(blake3::hash(place(&self.pipeline, &file).as_bytes())), file.digest)
         };
-        Ok(self.read(None, options)?.into_iter().map(entry).collect())
+        let adds_rows = self.pipeline.sinks.iter().any(|sink| sink.mode.keeps_rows());
+        match self.read(None, options) {
+            // A scenario that only overwrites must not stop an erasure because its contract does not fit the data.
+            Err(EngineError::Drift { .. }) if !adds_rows => Ok(Digests::new()),
+            files => Ok(files?.into_iter().map(entry).collect()),
+        }
     }
 
     /// Reads the source as a run does.

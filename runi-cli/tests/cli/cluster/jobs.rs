@@ -86,6 +86,8 @@ Scenario: copy
     let runs: Value = serde_json::from_str(&cluster.text(root, &["runs", "--cluster", "--format", "json"])).unwrap();
     let page = format!("run-{}.html", runs[0]["id"].as_str().unwrap());
     assert!(cluster.page("ola", &page).1.contains("Examples of quarantined rows"));
+    // The override has changed its writer, so this run replaces its rows. After the erasure, nothing is new to it.
+    cluster.text(root, &["trigger", "copy", "--wait"]);
     space.replace("in/a.csv", &format!("1,{ANN},30\n"), "");
     let subject = format!("Customer.email={ANN}");
     let erase = ["erase", &subject, "--cluster", "--herd", "team", "--yes"];
