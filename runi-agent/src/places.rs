@@ -211,8 +211,8 @@ mod tests {
     #[test]
     fn a_scenario_cannot_read_what_only_its_slice_has() {
         let directory = tempfile::tempdir().unwrap();
-        let (own, shared) = (directory.path().join("own"), directory.path().join("shared"));
-        let data = [(Some(String::new()), &own), (None, &shared)].map(|(herd, path)| DataDirectory { herd, path: path.clone() });
+        let (own, common) = (directory.path().join("own"), directory.path().join("common"));
+        let data = [(Some(String::new()), &own), (None, &common)].map(|(herd, path)| DataDirectory { herd, path: path.clone() });
         data.iter().for_each(|data| std::fs::create_dir(&data.path).unwrap());
         let read = |path: &str| {
             let source =
@@ -225,8 +225,8 @@ mod tests {
             Places::of(&pipeline, &Run::default(), "", &data).map(|places| places.mounts)
         };
         assert_eq!(read("data/missing.csv").unwrap().len(), 1);
-        let cover = Mount { target: shared.join(".runi"), base: own, path: ".runi/empty".into(), writable: false };
-        assert!(read("../shared/*/*.jsonl").unwrap().contains(&cover));
+        let cover = Mount { target: common.join(".runi"), base: own, path: ".runi/empty".into(), writable: false };
+        assert!(read("../common/*/*.jsonl").unwrap().contains(&cover));
         for hidden in ["/run/token", "/state/runi/key", "../../run/token"] {
             assert!(read(hidden).unwrap_err().contains("cannot use"), "{hidden}");
         }

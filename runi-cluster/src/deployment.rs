@@ -221,8 +221,7 @@ impl Deployment {
         })
     }
 
-    /// Names a new stream that writes where one of `before` does which is not declared any more. Its run could not notice this, because it
-    /// sees only its own state.
+    /// Names a new stream that shares an output with a removed one. Its run cannot notice this, because it sees only its own state.
     pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
         let gone = before.scenarios.iter().filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
         let places: BTreeSet<&String> = gone.flat_map(|(_, old)| &old.outputs).map(|output| &output.place).collect();

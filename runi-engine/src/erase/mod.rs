@@ -185,7 +185,7 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
         Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
-        Some("outputs that no scenario writes any more, or that other values of variables have named; `--var` names them".to_owned()),
+        Some("outputs that no scenario writes any more, or that an earlier `--var` or override has named".to_owned()),
         Some("columns that no sink writes any more, except in Delta tables, and free text that only mentions the person".to_owned()),
         is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key` or mask, or of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),

@@ -26,7 +26,7 @@ pub struct Sieve {
     is_quarantine: bool,
     /// The texts that are searched in records which could not be read, in lower case.
     in_raw_text: Vec<String>,
-    /// For a subject that is not an email address: the name of its field, and its values.
+    /// The name of the subject's field, and its values.
     in_field: (String, Vec<String>),
     interrupt: Arc<AtomicBool>,
     pub(super) seen: Seen,

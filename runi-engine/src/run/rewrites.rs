@@ -140,7 +140,7 @@ impl Reader {
         self.node().is_some_and(|(_, source)| source.only_new && source.location.format == Format::Delta)
     }
 
-    /// A scenario that only overwrites does, too: those that read its outputs compare what it has read.
+    /// This also holds for a scenario that only overwrites, because the readers of its outputs compare what it has read.
     fn compares_digests(&self) -> bool {
         !self.follows_versions() && self.node().is_some_and(|(_, source)| source.since.is_none())
     }
