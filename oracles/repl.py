@@ -67,7 +67,8 @@ class Terminal:
                 self.type(again)
 
     def shows(self, text, again=""):
-        self.until(lambda: text in self.text(), again)
+        """Waits for a text, which may go on in the next line."""
+        self.until(lambda: text in "".join(self.screen.display), again)
 
     def prompt(self):
         self.until(lambda: self.screen.display[self.screen.cursor.y].rstrip() == "runi>")
@@ -114,7 +115,8 @@ def use_terminal(runi, directory):
 
     terminal.enter("filter email = 'secret5@b.co' | select x = item || '!'", "item5!")
     terminal.type("select sum(a.id + b.id + c.id + d.id) as n from orders a, orders b, orders c, orders d\r")
-    # The terminal turns Ctrl-C into a signal as soon as the editor has let go of it.
+    # Ctrl-C drops the output that was not read yet. The terminal turns it into a signal as soon as the editor has let go of it.
+    terminal.shows("orders c, orders d")
     terminal.until(lambda: terminal.screen.cursor.x == 0 and termios.tcgetattr(terminal.fd)[3] & termios.ICANON)
     terminal.type("\x03")
     terminal.shows("the query was stopped")
