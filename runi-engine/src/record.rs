@@ -6,6 +6,7 @@
 
 use crate::digest;
 use crate::error::{EngineError, if_found};
+use crate::run::Rewrites;
 use chrono::{DateTime, SecondsFormat, Utc};
 use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord, Written};
 use runi_state as state;
@@ -235,7 +236,8 @@ impl LastOutputs {
         let mut by_path: HashMap<String, (String, BatchRecord)> = serde_json::from_slice(&stored).unwrap_or_default();
         if !lists.is_empty() {
             let last = RunLog::at(root).records()?.into_iter().rfind(|record| record.batch.is_some());
-            let was_read = |digest: &String| last.iter().flat_map(|last| &last.inputs).any(|input| input.digest == *digest);
+            let (inputs, rewrites) = (last.map(|last| last.inputs).unwrap_or_default(), Rewrites::load(root)?);
+            let was_read = |digest: &String| inputs.iter().any(|input| rewrites.history(&input.digest).any(|read| read == digest));
             for (output, digest, batch) in lists.iter().filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok()).flatten() {
                 if !was_read(&digest) || by_path.get(&output).is_some_and(|(known, _)| *known == digest) {
                     by_path.insert(output, (digest, batch));

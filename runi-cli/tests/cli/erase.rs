@@ -396,7 +396,53 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
     for fields in ["  id  int64  @required\n", "  id  int64  @required\n  email  string  @pii(email) @mask(redact)\n"] {
         erase("contracts/shop.contract", readable, fields).exits(1).stdout_has(&["the person may be in the column `email`"]);
     }
+    let constant = "as customers\n  @step(name=Hide)\n    @do email = 'removed'";
+    erase("features/shop.dsl", "as customers", constant).exits(1).stdout_has(&["the person may be in the column `email`"]);
     erase("features/shop.dsl", "as customers", "as people").exits(1).stdout_has(&["the person may be in the records of `customers`"]);
+}
+
+#[test]
+fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
+    for mask in ["hash", "tokenise"] {
+        let space = Space::empty();
+        space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+        let load = |name: &str| {
+            let sink = format!("@sink(type=delta, path=\"out/{name}\", contract=Kept{name}, mode=append)");
+            format!("\nScenario: {name}\n  @source(type=csv, path=\"in/{name}.csv\", contract={name}) as rows\n  {sink}\n")
+        };
+        space.write("features/shop.dsl", format!("Feature: Shop\n{}{}", load("Customer"), load("Order")));
+        let contracts = |prefix: &str, tag: &str| {
+            format!(
+                "Contract: {prefix}Customer\n  @key(id)\n  id  string  @required {tag}\n  email  string  @pii(email) @access(support)\n\n\
+                 Contract: {prefix}Order\n  customer_id  string  {tag}\n  amount  int64\n"
+            )
+        };
+        let reference = "Order\n  @references(customer_id, Customer.id, on_fail=warn)\n";
+        space.write("contracts/read.contract", contracts("", "").replace("Order\n", reference));
+        let days = [(String::new(), "7,ann@example.com", "7,10"), (format!("@mask({mask})"), "8,zed@example.com", "7,20\n8,30")];
+        for (tag, customers, orders) in days {
+            space.write("contracts/kept.contract", contracts("Kept", &tag));
+            space.write("in/Customer.csv", format!("id,email\n{customers}\n"));
+            space.write("in/Order.csv", format!("customer_id,amount\n{orders}\n"));
+            space.runi(&["run"]).exits(0);
+        }
+        space.write("in/Order.csv", "customer_id,amount\n");
+        space.runi(&["erase", ANN, "--yes"]).exits(0);
+        assert_eq!(column(&space, "out/Order", "amount"), ["30"]);
+    }
+}
+
+#[test]
+fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
+    let space = table_of("@sink(type=parquet, path=\"out/a.parquet\", contract=Readable)");
+    space.write("in/customers.csv", "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n");
+    space.runi(&["run"]).exits(0);
+    let source = "@source(type=parquet, path=\"out/*.parquet\", contract=Readable) as rows";
+    let sink = "@sink(type=csv, path=\"copy.csv\", contract=Readable)";
+    space.write("features/copy.dsl", format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"));
+    space.write("out/b.parquet", "damaged");
+    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    assert_eq!(column(&space, "out/a.parquet", "id"), ["8"]);
 }
 
 #[test]

@@ -299,7 +299,7 @@ impl Erasure<'_> {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
         }
         if place.report.kind != PlaceKind::Source {
-            let why = "which no scenario writes like this any more; undo that change and erase again, or check these rows yourself";
+            let why = "which Runi cannot trace to a source; undo the change of its scenario and erase again, or check these rows yourself";
             problems.extend(seen.outdated.iter().map(|part| format!("the person may be in {part}, {why}")));
         }
         if found.is_in_paths {

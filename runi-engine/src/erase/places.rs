@@ -3,7 +3,7 @@
 use super::datasets::{Dataset, DatasetColumn, Form};
 use super::flow::{ColumnId, Flows};
 use super::report::{PlaceKind, PlaceReport};
-use super::roles::{Role, Roles};
+use super::roles::{Role, Roles, SUBJECT};
 use crate::quarantine;
 use runi_model::contract::Contract;
 use runi_model::diagnostics::quoted_list;
@@ -71,10 +71,17 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
     };
     let telling = datasets.downstream(of_person().filter(|id| roles.role(id).is_some() || is_sensitive(id)).collect());
     let derived = datasets.downstream(of_person().collect());
+    // A column that is computed now may have addresses in its older rows. Other values, such as numbers, could be there by chance.
+    let is_email = roles.identifiers.get(SUBJECT).is_some_and(|subject| subject.is_email);
+    let is_computed = |((at, _), column): &(ColumnId, &DatasetColumn)| {
+        datasets.all.get(*at).is_some_and(|dataset| dataset.sink.is_some()) && (column.flow.is_computed || column.flow.origins.is_empty())
+    };
+    let computed = datasets.downstream(datasets.columns().filter(|column| is_email && is_computed(column)).map(|(id, _)| id).collect());
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
         let columns = dataset.columns.iter().map(|(name, column)| (name, column.clone(), BTreeSet::from([(at, name.clone())])));
-        let layout = layout(roles, columns, &|ids, _| roles.role(ids.first()?).cloned());
+        let mut layout = layout(roles, columns, &|ids, _| roles.role(ids.first()?).cloned());
+        layout.explained.retain(|name| !computed.contains(&(at, name.clone())));
         let kind = if dataset.sink.is_some() { PlaceKind::Output } else { PlaceKind::Source };
         let mut report = PlaceReport::new(kind, &dataset.location.path);
         let has_owners = layout.columns.iter().any(|column| column.role.mentioned_by.is_none());

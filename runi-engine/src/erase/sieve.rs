@@ -6,12 +6,13 @@ use super::places::{Layout, Place, SearchedColumn};
 use super::report::PlaceKind;
 use super::roles::SUBJECT;
 use crate::error::EngineError;
-use crate::mask::{EncryptionKey, canonical, decrypt};
+use crate::mask::{EncryptionKey, canonical, decrypt, looks_masked};
 use crate::quarantine::HIDDEN;
 use crate::run::{RunOptions, existing_key};
 use crate::source::plain::json_records;
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
+use runi_model::contract::Mask;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -251,11 +252,10 @@ impl Tests {
         seen.has_stranger |= depth == 1 && (lacks_subject || differs(SUBJECT)) && own().all(|(test, ..)| test.column.is_reliable);
         // An order of the person does not make its other references theirs.
         for (test, text, _) in own().filter(|(test, text, _)| test.column.is_reliable && test.depth >= depth && !text.trim().is_empty()) {
-            seen.learned.insert(Known {
-                identifier: test.column.role.identifier,
-                keyed: test.column.form.keyed.clone(),
-                text: text.clone(),
-            });
+            // The row may be older than the last masks of its column.
+            let mut keyed = test.column.form.keyed.clone();
+            while keyed.pop_if(|last| !looks_masked(text.as_bytes(), last.mask == Mask::Hash)).is_some() {}
+            seen.learned.insert(Known { identifier: test.column.role.identifier, keyed, text: text.clone() });
         }
         Verdict::Own
     }

@@ -21,6 +21,15 @@ const TOKEN_LEN: usize = TOKEN_PREFIX.len() + TOKEN_DIGITS;
 /// The minimum length of a [`MaskKey`] in bytes.
 pub(crate) const MIN_KEY_LENGTH: usize = 16;
 
+/// Whether a text can be a result of `hash`, or else of `tokenise`.
+pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
+    if is_hash {
+        text.len() == HASH_LEN && text.iter().all(u8::is_ascii_hexdigit)
+    } else {
+        text.len() == TOKEN_LEN && text.starts_with(TOKEN_PREFIX)
+    }
+}
+
 /// The key of a herd for masks. It cannot be printed, compared or serialized, and its bytes are erased when it is dropped.
 pub struct MaskKey {
     bytes: Zeroizing<Vec<u8>>,

@@ -25,6 +25,6 @@ mod lanes;
 mod plan;
 
 pub use encrypt::{EncryptionKey, Unreadable, decrypt};
-pub(crate) use keyed::MIN_KEY_LENGTH;
 pub use keyed::MaskKey;
+pub(crate) use keyed::{MIN_KEY_LENGTH, looks_masked};
 pub use plan::{MaskKeys, MaskPlan};

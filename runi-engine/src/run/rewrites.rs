@@ -168,8 +168,10 @@ impl Reader {
         };
         let adds_rows = self.pipeline.sinks.iter().any(|sink| sink.mode.keeps_rows());
         match self.read(None, options) {
-            // A scenario that only overwrites must not stop an erasure because its contract does not fit the data.
-            Err(EngineError::Drift { .. }) if !adds_rows => Ok(Digests::new()),
+            // A scenario that only overwrites must not stop an erasure because it cannot use the data.
+            Err(EngineError::Drift { .. } | EngineError::BadInput { .. } | EngineError::BadShape { .. }) if !adds_rows => {
+                Ok(Digests::new())
+            }
             files => Ok(files?.into_iter().map(entry).collect()),
         }
     }
