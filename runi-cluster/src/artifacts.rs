@@ -84,6 +84,7 @@ impl Cluster {
     /// branch.
     pub(crate) async fn store_artifact(&self, archive: Bytes, by: &str, builder: Option<String>) -> Result<api::Artifact, Status> {
         let mut settings = manifest::read(manifest::FILE, &self.policy_text()?).manifest;
+        let is_own_build = builder.is_some();
         settings.keys.extend(builder.map(|public| ("a build of the cluster".to_owned(), TrustedKey::new(KeyOwner::Key { public }))));
         let (artifact, directory, verification) = blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
         let described = api::Artifact {
@@ -92,13 +93,17 @@ impl Cluster {
             version: artifact.version().unwrap_or_default().to_owned(),
         };
         let key = format!("{ARTIFACTS}{}", described.digest);
+        let checks = verification.checks.into_iter().map(|check| (check.name.to_owned(), format!("{:.500}", check.detail))).collect();
         // Whoever makes a second plan uploads the same artifact again. Its plans were checked the first time.
-        if self.stored_artifact(&described.digest)?.is_some() {
+        if let Some(stored) = self.stored_artifact(&described.digest)? {
+            // The evidence shows these checks, and an account could have claimed anything in them.
+            if is_own_build {
+                self.barn.commit(Transaction::default().put(key, encode(&StoredArtifact { checks, ..stored })?)).await?;
+            }
             return Ok(described);
         }
         let changed = if artifact.has_uncommitted_files() { " with uncommitted files" } else { "" };
         let commit = artifact.revision().map(|revision| format!("{revision:.64}{changed}")).unwrap_or_default();
-        let checks = verification.checks.into_iter().map(|check| (check.name.to_owned(), format!("{:.500}", check.detail))).collect();
         let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
         let accept = move || {
             let _directory = directory;

@@ -6,6 +6,7 @@ use crate::secrets::secret_scope;
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Executor, Plan, Resources, Run, StepLimits};
 use runi_catalog::Catalog;
+use runi_lang::workspace::files::{Role, Scope};
 use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
 use runi_model::document::DocumentVersion;
@@ -133,7 +134,9 @@ impl Declared {
         if !manifest.environments.contains_key(environment) {
             return Ok(None);
         }
-        let read = files.keys().filter(|path| path.ends_with(".herd")).filter_map(|path| herd::read(path, &text(path)).herd);
+        // An artifact also has the data of tests, which can have any name.
+        let scope = Scope::of(&manifest);
+        let read = files.keys().filter(|path| scope.role(path) == Some(Role::Herd)).filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
         let graph = Graph::new(pipelines.iter().map(|pipeline| (pipeline.inputs(), pipeline.outputs())));
         let mut followed = followed(pipelines);

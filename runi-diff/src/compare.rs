@@ -56,7 +56,8 @@ impl std::fmt::Debug for CompareOptions<'_> {
 /// If a side cannot be listed, or requested history is missing.
 pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, RequestError> {
     let make_engine = options.make_engine;
-    let (before, after) = rayon::join(|| ParsedFiles::read(&pair.base, &pair.changed), || ParsedFiles::read(&pair.head, &pair.changed));
+    let (before, after) =
+        rayon::join(|| ParsedFiles::read(&pair.base, &pair.changed[0]), || ParsedFiles::read(&pair.head, &pair.changed[1]));
     let (before, mut after) = (before?, after?);
     exclude_duplicates(&pair.head, &before, &mut after)?;
     let problems = problems(pair, &before, &after);
@@ -122,7 +123,7 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
         old_version_broken(path, line, &problem.code, &problem.message)
     });
     // Errors in an unchanged `Runi.toml` are left to `runi check`.
-    let is_manifest_changed = pair.changed.iter().any(|path| path == manifest::FILE);
+    let is_manifest_changed = pair.changed.iter().flatten().any(|path| path == manifest::FILE);
     let manifest = pair.head.manifest_problems.iter().filter(|problem| is_manifest_changed && problem.is_error());
     old.chain(manifest.chain(&pair.skipped).chain(&after.problems).cloned()).collect()
 }

@@ -54,7 +54,7 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
         return Vec::new();
     }
     let (old_manifest, new_manifest) = (&pair.base.manifest, &pair.head.manifest);
-    let has_changed_herd = pair.changed.iter().any(|path| Role::of(path) == Some(Role::Herd));
+    let has_changed_herd = pair.changed.iter().flatten().any(|path| Role::of(path) == Some(Role::Herd));
     let has_other_levels = old_manifest.lints != new_manifest.lints || old_manifest.denies_inference != new_manifest.denies_inference;
     // Tables remember the name of the workspace.
     let [old_plugins, new_plugins] = [&pair.base, &pair.head].map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);

@@ -114,7 +114,7 @@ pub(super) fn accepts(pair: &Pair) -> Vec<(Accept, Place)> {
 pub(super) fn code_owners(pair: &Pair) -> Result<CodeOwners, GitError> {
     match &pair.repository_files {
         [RepositoryFiles::Tree(tree), _] => tree.code_owners(),
-        _ => Ok(CodeOwners::default()),
+        _ => Ok(pair.owners.clone()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::report::SideInfo;
 use super::side::Side;
-use crate::git::{Commit, GitError, GitSide, GitTree, Repository, Workspaces};
+use crate::git::{CodeOwners, Commit, GitError, GitSide, GitTree, Repository, Workspaces};
 use runi_lang::syntax::MAX_BYTES;
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::manifest;
@@ -56,8 +56,11 @@ impl From<OpenError> for RequestError {
 pub struct Pair {
     pub base: Side,
     pub head: Side,
-    /// Sorted paths. All other files are equal on both sides.
-    pub changed: Vec<String>,
+    /// For the old and the new side, the sorted paths of its files that the other one lacks, or has with other bytes. A side can also have a
+    /// file that does not belong to its workspace, for example an ignored one.
+    pub(super) changed: [Vec<String>; 2],
+    /// `CODEOWNERS`, for two sides without a repository.
+    pub owners: CodeOwners,
     /// `None` if two paths are compared.
     pub repository: Option<Repository>,
     pub base_commit: Option<Commit>,
@@ -83,7 +86,17 @@ impl Pair {
         let changed = differing_files(&base, &head)?;
         let skipped = head.tree.problems();
         let repository_files = [RepositoryFiles::None, RepositoryFiles::None];
-        Ok(Self { base, head, changed, repository: None, base_commit: None, skipped, repository_files, environment: None })
+        Ok(Self {
+            base,
+            head,
+            changed,
+            owners: CodeOwners::default(),
+            repository: None,
+            base_commit: None,
+            skipped,
+            repository_files,
+            environment: None,
+        })
     }
 
     /// Compares only this environment.
@@ -224,7 +237,10 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
         (None, Some((old, new))) => {
             let scopes = [&Scope::of(&base.manifest), &Scope::of(&head.manifest)];
             let (changed, skipped) = repository.diff(&old, &new, scopes)?;
-            (changed.into_iter().map(|file| file.path.to_string()).collect(), skipped)
+            let paths = |side: usize| {
+                changed.iter().filter(move |file| [file.before, file.after][side].is_some()).map(|file| file.path.to_string())
+            };
+            ([0, 1].map(|side| paths(side).collect()), skipped)
         }
         (moved, _) => {
             if let Some((moved, tree)) = moved {
@@ -234,7 +250,17 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
         }
     };
     let repository_files = [base_files, head_files];
-    Ok(Pair { base, head, changed, repository: Some(repository), base_commit, skipped, repository_files, environment: None })
+    Ok(Pair {
+        base,
+        head,
+        changed,
+        owners: CodeOwners::default(),
+        repository: Some(repository),
+        base_commit,
+        skipped,
+        repository_files,
+        environment: None,
+    })
 }
 
 fn open_side(repository: &Repository, UnreadSide { side, info }: UnreadSide) -> Result<(Side, RepositoryFiles), RequestError> {
@@ -308,12 +334,13 @@ fn path_info(path: &Path) -> SideInfo {
 }
 
 /// The files that differ between two trees, found by reading all of them.
-fn differing_files(base: &Side, head: &Side) -> Result<Vec<String>, OpenError> {
+fn differing_files(base: &Side, head: &Side) -> Result<[Vec<String>; 2], OpenError> {
     let files = |side: &Side| -> Result<BTreeSet<String>, OpenError> {
         Ok(side.files().map_err(|error| side.unreadable(error))?.iter().map(|file| file.path.to_string()).collect())
     };
     let (old, new) = (files(base)?, files(head)?);
     // A file can leave the workspace without a change, for example if `Runi.toml` excludes it.
     let differs = |path: &&String| old.contains(*path) != new.contains(*path) || base.tree.read(path).ok() != head.tree.read(path).ok();
-    Ok(old.union(&new).filter(differs).cloned().collect())
+    let changed: BTreeSet<String> = old.union(&new).filter(differs).cloned().collect();
+    Ok([old, new].map(|side| side.intersection(&changed).cloned().collect()))
 }

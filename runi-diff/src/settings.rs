@@ -1,4 +1,4 @@
-//! Compares the settings of environments, plugins and herds that no plan contains. They decide where runs connect, and who may do what.
+//! Compares the settings that no plan contains. They decide where runs connect, who may do what, and which artifacts are trusted.
 
 use super::change::{Change, FileSpan};
 use super::policy::settings_span;
@@ -6,11 +6,12 @@ use super::request::Pair;
 use super::side::Side;
 use super::text::listed;
 use runi_lang::workspace::files::Role;
+use runi_lang::workspace::manifest::Manifest;
 use runi_lang::workspace::{Environment, Herd, herd, plugin};
 use runi_model::compatibility::rules::P004;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A change for each environment, plugin and herd that both versions have, and whose settings differ.
+/// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
 pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     let item = pair.workspace_item();
     let change = |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
@@ -18,7 +19,12 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
         (!keys.is_empty()).then(|| Change { before, after, ..Change::new(&P004, &item, part, message) })
     };
     let in_manifest = |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
-    let mut changes = Vec::new();
+    let mut changes = Vec::from_iter(change(
+        "trust".to_owned(),
+        "the workspace".to_owned(),
+        of_trust(&pair.base.manifest, &pair.head.manifest),
+        in_manifest("workspace"),
+    ));
     for (name, new) in pair.head.manifest.environments.iter().filter(|(name, _)| pair.environment.as_ref().is_none_or(|only| only == *name))
     {
         let keys = pair.base.manifest.environments.get(name).map(|old| of_environment(old, new)).unwrap_or_default();
@@ -40,16 +46,30 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
             changes.extend(change(part.clone(), format!("the plugin `{}`", new.name), keys, in_manifest(&part)));
         }
     }
-    let mut earlier = changed_herds(pair, &pair.base);
-    for (name, (new, after)) in changed_herds(pair, &pair.head) {
-        let Some((old, before)) = earlier.remove(&name) else { continue };
-        changes.extend(change(format!("herds.{name}"), format!("the herd `{name}`"), of_herd(&old, &new), [Some(before), Some(after)]));
+    let (earlier, later) = (changed_herds(&pair.base, &pair.changed[0]), changed_herds(&pair.head, &pair.changed[1]));
+    for name in earlier.keys().chain(later.keys()).collect::<BTreeSet<_>>() {
+        // A herd that is new or removed is compared with one that has only a name.
+        let [(old, before), (new, after)] = [&earlier, &later].map(|herds| herds.get(name).cloned().unzip());
+        let plain = || herd::read("", &format!("name = {name:?}")).herd;
+        let keys = old.or_else(plain).zip(new.or_else(plain)).map(|(old, new)| of_herd(&old, &new)).unwrap_or_default();
+        changes.extend(change(format!("herds.{name}"), format!("the herd `{name}`"), keys, [before, after]));
     }
     changes
 }
 
 fn named<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
     keys.into_iter().filter(|(_, has_changed)| *has_changed).map(|(key, _)| key.to_owned()).collect()
+}
+
+fn of_trust(old: &Manifest, new: &Manifest) -> Vec<String> {
+    let keys = old.keys.keys().chain(new.keys.keys()).filter(|name| old.keys.get(*name) != new.keys.get(*name));
+    let keys: BTreeSet<String> = keys.map(|name| format!("keys.{name}")).collect();
+    let others = named([
+        ("policy", old.policy != new.policy),
+        ("privacy.inference", old.denies_inference && !new.denies_inference),
+        ("sigstore", old.sigstore != new.sigstore),
+    ]);
+    keys.into_iter().chain(others).collect()
 }
 
 /// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule of its own.
@@ -79,11 +99,11 @@ fn of_herd(old: &Herd, new: &Herd) -> Vec<String> {
 }
 
 /// By name, because a file may have moved.
-fn changed_herds(pair: &Pair, side: &Side) -> BTreeMap<String, (Herd, FileSpan)> {
+fn changed_herds(side: &Side, changed: &[String]) -> BTreeMap<String, (Herd, FileSpan)> {
     let read = |path: &String| {
         let reading = herd::read(path, &String::from_utf8(side.tree.read(path).ok()?).ok()?);
         let (herd, range) = (reading.herd?, reading.name_range.unwrap_or_default());
         Some((herd.name.clone(), (herd, FileSpan { path: path.clone(), range })))
     };
-    pair.changed.iter().filter(|path| Role::of(path) == Some(Role::Herd)).filter_map(read).collect()
+    changed.iter().filter(|path| Role::of(path) == Some(Role::Herd)).filter_map(read).collect()
 }

@@ -9,6 +9,7 @@ use crate::render::text::{bytes, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use runi_diff::git::CodeOwners;
 use runi_diff::render::json as diff_json;
 use runi_diff::{CompareOptions, Diff, Pair};
 use runi_lang::workspace::{FileTree, MemoryTree};
@@ -36,7 +37,7 @@ pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     if let Some(other) = &args.other {
         let other = Artifact::open(&in_directory(other, global))?;
-        let diff = compare(&artifact, &other)?;
+        let diff = compare(&artifact, &other, CodeOwners::default())?;
         match args.format {
             DataFormat::Json => shell.print(&diff_json(&diff)),
             DataFormat::Human => shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0)),
@@ -80,10 +81,11 @@ pub(super) fn exec(args: &InspectArgs, global: &Global, shell: &Shell) -> Result
 }
 
 /// Compares the workspaces of two artifacts.
-pub(super) fn compare(before: &Artifact, after: &Artifact) -> Result<Diff, CommandError> {
+pub(super) fn compare(before: &Artifact, after: &Artifact, owners: CodeOwners) -> Result<Diff, CommandError> {
     let side = |artifact: &Artifact| -> Result<(String, Arc<dyn FileTree>), CommandError> {
         Ok((name(artifact), Arc::new(MemoryTree::new(artifact.files()?))))
     };
-    let pair = Pair::of_trees(side(before)?, side(after)?)?;
+    let mut pair = Pair::of_trees(side(before)?, side(after)?)?;
+    pair.owners = owners;
     Ok(runi_diff::compare(&pair, &CompareOptions { today: today(), history: None, make_engine: &workspace::engine })?)
 }

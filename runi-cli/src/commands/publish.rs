@@ -9,6 +9,7 @@ use crate::render::text::{bytes, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use runi_diff::git::CodeOwners;
 use runi_diff::judge::next_version;
 use runi_lang::workspace::manifest::Requirement;
 use runi_lang::workspace::{WorkingCopy, Workspace};
@@ -136,7 +137,7 @@ fn twin(target: &Place, artifact: &Artifact, version: Version, trust: &Trust) ->
 /// An error if the version does not say how much has changed, or if the policy does not allow a change.
 fn check_changes(previous: &Artifact, artifact: &Artifact, version: Version, trust: &Trust) -> Result<Option<CommandError>, CommandError> {
     let Some(before) = previous.parsed_version() else { return Ok(None) };
-    let diff = compare(previous, artifact)?;
+    let diff = compare(previous, artifact, CodeOwners::default())?;
     let required = next_version(before, diff.items.iter().map(|item| item.bump).max().unwrap_or_default());
     let message = format!("the version {version} is too low: the changes since {before} require {required}");
     let error = CommandError::problems(message).hint(format!("set `version = \"{required}\"` under `[workspace]` in Runi.toml"));

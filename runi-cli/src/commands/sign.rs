@@ -10,6 +10,7 @@ use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
+use runi_diff::git::CodeOwners;
 use runi_diff::judge::next_version;
 use runi_diff::render::{UNRELEASED, changelog};
 use runi_lang::workspace::manifest::Purpose;
@@ -130,7 +131,7 @@ fn published_before(artifact: &Artifact, trust: &Trust, global: &Global, shell: 
 
 /// The changes since an earlier artifact.
 fn changes(before: &Artifact, artifact: &Artifact) -> Result<Changes, CommandError> {
-    let diff = compare(before, artifact)?;
+    let diff = compare(before, artifact, CodeOwners::default())?;
     let version = before.version().unwrap_or_default();
     let bump = diff.items.iter().map(|item| item.bump).max().unwrap_or_default();
     let required = before.parsed_version().map(|version| next_version(version, bump).to_string()).unwrap_or_default();

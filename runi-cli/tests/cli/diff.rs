@@ -430,3 +430,19 @@ fn ci_writes_a_report_and_annotations() {
     assert!(fs::read_to_string(summary).unwrap().contains("F003"));
     assert!(space.exists("report/comment.md"));
 }
+
+#[test]
+fn a_file_that_enters_the_workspace_is_new_although_it_was_committed_before() {
+    let space = Space::rows("id,name\n");
+    space.write("features/more.dsl", COPY.replace("Copy", "More").replace("out/", "out/more/"));
+    space.write("spare/team.herd", "name = \"team\"\n[isolation]\nnetwork = true\n");
+    let space = space.committed();
+    space.write("features/.gitignore", "more.dsl\n");
+    space.commit("ignored");
+    space.write("features/.gitignore", "");
+    space.write("Runi.toml", "[workspace]\nname = \"rows\"\n[paths]\nherds = [\"spare\"]\n");
+    space.commit("in use");
+    for range in ["HEAD~", "HEAD~..HEAD"] {
+        space.runi(&["diff", "-v", range]).exits(3).stdout_has(&["More", "the herd `team` changed: `isolation`"]);
+    }
+}

@@ -130,7 +130,16 @@ impl<'a> Remote<'a> {
         let (most, range) = (format!("--max-count={MAX_COMMITS}"), format!("{since}..{head}"));
         // Whoever builds an artifact can name anything as its commit.
         let is_known = since.len() == 40 && since.bytes().all(|byte| byte.is_ascii_hexdigit()) && self.contains(head, since).await;
-        let listed = self.git(&["log", "--no-merges", "--format=%ae", &most, if is_known { &range } else { head }, "--"]).await?;
+        let log =
+            async |options: &[&str]| self.git(&[&["log", &most], options, &[if is_known { &range } else { head }, "--"]].concat()).await;
+        // A merge counts if it has lines that none of its parents has. If these are too many to read, each merge counts.
+        let listed = match log(&["--merges", "--cc", "--unified=0", "--text", "--format=%x00%ae"]).await {
+            Ok(merges) => {
+                let own = merges.split('\0').filter(|merge| merge.contains("\n@@@")).filter_map(|merge| merge.lines().next());
+                own.fold(log(&["--no-merges", "--format=%ae"]).await?, |listed, author| listed + author + "\n")
+            }
+            Err(_) => log(&["--format=%ae"]).await?,
+        };
         // The newest ones come first.
         let mut seen = BTreeSet::new();
         let names = listed.lines().flat_map(names).filter(|name| crate::api::is_name(name) && seen.insert(*name));

@@ -11,7 +11,7 @@ use crate::render::diff::to_text;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
-use runi_diff::git::Repository;
+use runi_diff::git::{CodeOwners, Repository};
 use runi_lang::workspace::manifest::{self, Requirement};
 use runi_lang::workspace::{FileTree, Report};
 use runi_sbom::{Artifact, Commit, Contents, ContentsError, Origin, Provenance, Reference, Signer, SigningKey};
@@ -71,7 +71,10 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
     }
     if let Some(running) = &args.running {
         let open = |path: &PathBuf| Artifact::open(&Reference::newest(global.directory().join(path)));
-        check_changes(&open(running)?, args.accepted.as_ref().map(open).transpose()?.as_ref(), &artifact, shell)?;
+        // As in a pull request, a commit cannot appoint its own approvers.
+        let parent = repository.resolve(&format!("{}^", commit.id)).unwrap_or(commit);
+        let owners = repository.tree(&parent)?.other_workspace(&args.path).code_owners()?;
+        check_changes(&open(running)?, args.accepted.as_ref().map(open).transpose()?.as_ref(), &artifact, owners, shell)?;
     }
     let key = SigningKey::generate();
     let (public, signer) = (key.public().to_base64(), Signer::Key(key));
@@ -83,7 +86,13 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
 }
 
 /// Refuses what `runi diff` denies, if the policy of one of these versions demands this. So a commit cannot switch it off for itself.
-fn check_changes(running: &Artifact, accepted: Option<&Artifact>, artifact: &Artifact, shell: &Shell) -> Result<(), CommandError> {
+fn check_changes(
+    running: &Artifact,
+    accepted: Option<&Artifact>,
+    artifact: &Artifact,
+    owners: CodeOwners,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let demands = |artifact: &Artifact| -> Result<bool, CommandError> {
         let text = artifact.files()?.remove(manifest::FILE).unwrap_or_default();
         Ok(manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest.policy.require.contains(&Requirement::Changes))
@@ -91,7 +100,7 @@ fn check_changes(running: &Artifact, accepted: Option<&Artifact>, artifact: &Art
     if !demands(running)? && !demands(artifact)? && !accepted.map_or(Ok(false), demands)? {
         return Ok(());
     }
-    let diff = compare(running, artifact)?;
+    let diff = compare(running, artifact, owners)?;
     if !diff.is_denied() {
         return Ok(());
     }

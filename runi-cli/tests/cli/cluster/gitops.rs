@@ -130,6 +130,7 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
 
     // This commit has an empty plan, and its policy counts nevertheless.
     space.write("Runi.toml", "[workspace]\nname = \"team\"\n[policy]\nrequire = [\"changes\"]\n");
+    space.write("CODEOWNERS", "* @bob\n");
     space.commit("a policy");
     cluster.says(root, &["gitops", "sync"], 0, "Applied");
     space.replace("herds/team.herd", "required = 1", "required = 0");
@@ -140,7 +141,10 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     space.replace("contracts/row.contract", "  name  string\n", "");
     space.commit("no policy, and a field less");
     cluster.says(root, &["gitops", "sync"], 1, "a change since the version that runs is denied");
-    git(root, &["reset", "-q", "--hard", "HEAD~"]);
+    space.replace("contracts/row.contract", "  id ", "  @accept(F003, until=2999-01-01, because=\"unused\", by=\"@eve\")\n  id ");
+    space.commit("accepted by somebody who is not an owner");
+    cluster.says(root, &["gitops", "sync"], 1, "`@eve` does not own");
+    git(root, &["reset", "-q", "--hard", "HEAD~2"]);
 
     space.replace(FEATURE, "out/ours.csv", "out/new.csv");
     let head = space.commit("another output");
@@ -166,6 +170,41 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
     cluster.expect("bob", root, &["approve", &id], 1, "somebody else has to approve it");
     cluster.expect("bob", root, &["approve", &own], 0, "has 1 of 1");
+}
+
+#[test]
+fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
+    let space = team(&[("ours", "memory=500MiB")]);
+    let roles =
+        "bot = { members = [\"@bot\"], can = [\"apply:scenarios\"] }\nowner = { members = [\"@bob\", \"@eve\"], can = [\"approve\"] }";
+    space.write("herds/team.herd", format!("name = \"team\"\n[approvals]\nrequired = 1\n[roles]\n{roles}\n"));
+    space.write("contracts/note.contract", "Contract: Note\n  note  string\n");
+    let notes =
+        "@source(type=csv, path=\"tests/team.herd\", contract=Note, header=false) as notes\n  @sink(type=csv, path=\"out/notes.csv\")";
+    space.write(
+        "features/notes.dsl",
+        format!("Feature: Notes\n\n@herd(team)\nScenario: Notes\n  {notes}\n  @golden(output=\"tests/notes.csv\")\n"),
+    );
+    space.write("tests/team.herd", "name = 'team'\n");
+    space.write("tests/notes.csv", "note\nname = 'team'\n");
+    let space = space.committed();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply"]);
+    ["bot", "bob", "eve"].iter().for_each(|name| cluster.add_account(root, name));
+    cluster.follow(&space, &["--as", "bot", "--every", "1h"]);
+    for (author, output) in [("bob", "out/ours.csv"), ("eve", "out/new.csv")] {
+        git(root, &["checkout", "-q", "-b", author]);
+        space.write(&format!("{author}.md"), author);
+        space.commit("a note");
+        git(root, &["checkout", "-q", "main"]);
+        git(root, &["merge", "-q", "--no-ff", "--no-commit", author]);
+        space.replace(FEATURE, "out/ours.csv", output);
+        git(root, &["commit", "-q", "-a", "-m", "a merge", "--author", &format!("Somebody <{author}@example.com>")]);
+    }
+    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    cluster.expect("eve", root, &["approve", &id], 1, "somebody else has to approve it");
+    cluster.expect("bob", root, &["approve", &id], 0, "has 1 of 1");
 }
 
 #[test]

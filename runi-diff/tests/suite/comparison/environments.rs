@@ -82,6 +82,7 @@ fn settings_that_no_plan_has_are_compared() {
         ("u@db", "admin@db", "P004 the settings of the environment `prod` changed: `connections.db`"),
         ("required = 2", "required = 0", "P004 the settings of the herd `fin` changed: `approvals`"),
         ("network = false", "network = true", "P004 the settings of the herd `fin` changed: `isolation`"),
+        ("[env.al]", "[policy]\nrequire = []\n[env.al]", "P004 the settings of the workspace changed: `policy`"),
         ("outputs = \"al\"\n", "", "R003 its outputs now go to the paths of the sinks instead of `al`, in the environment `al`"),
     ] {
         let files = |manifest, herd| {
