@@ -67,6 +67,12 @@ def refusals(args, root):
     space.write("features/copy.dsl", COPY.replace("connection=shop", "connection=shops"))
     assert "did you mean `shop`?" in space.run("check", exit=1)
     assert not space.staged()
+    sql("drop table tests.orders; create table tests.orders (id bigint, amount timestamp)")
+    space.write("features/copy.dsl", COPY)
+    space.write("contracts/order.contract", ORDERS.replace("amount  int64", "amount  timestamp(Europe/Paris)"))
+    assert "the column `amount` has no time zone" in space.run("run", exit=1)
+    sql("alter table tests.orders drop column id")
+    assert "`id` must not be null" in space.run("run", exit=1)
 
 
 def kills(args, root):

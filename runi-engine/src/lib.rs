@@ -35,6 +35,7 @@ pub mod erase;
 pub mod error;
 mod file_key;
 mod hive;
+pub mod int96;
 pub mod intervals;
 pub mod json;
 pub mod mask;

@@ -60,7 +60,7 @@ pub(crate) struct RunArgs {
     /// End streams: after the records that are there now, write all open windows
     #[arg(long)]
     pub close: bool,
-    /// Let streams go on although records are gone, or their state does not fit the changed scenario
+    /// Let streams and `since=` go on although records are gone, or their state does not fit the changed scenario
     #[arg(long)]
     pub accept_gaps: bool,
     /// Output format

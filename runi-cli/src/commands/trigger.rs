@@ -27,7 +27,7 @@ pub(crate) struct TriggerArgs {
     /// Also run intervals that are done
     #[arg(long, requires = "start")]
     pub again: bool,
-    /// Let the named streams go on although records are gone, or their state does not fit the changed scenario
+    /// Let the named scenarios go on although records are gone, or their state does not fit the changed scenario
     #[arg(long, requires = "scenarios")]
     pub accept_gaps: bool,
     /// Wait until all runs have ended, and streams have caught up

@@ -145,3 +145,16 @@ fn a_server_that_accepts_but_never_answers_ends_the_run() {
     space.write("Runi.toml", format!("[workspace]\nname = \"rows\"\n[env.dev.connections.db]\nurl = \"{url}\"\n"));
     space.runi(&["run"]).exits(4).stderr_has(&["has not answered within 2 s"]);
 }
+
+#[test]
+fn a_table_gets_no_column_that_its_earlier_rows_would_need() {
+    let space = Space::rows_with(ROWS, &[(FILE, &format!("{TABLE}, contract=Row, mode=append"))]);
+    space.runi(&["run"]).exits(0);
+    space.write("data/rows.csv", "id,title\n3,Cy\n");
+    let changes =
+        [("\n  @renamed_from(name, to=title, until=2999-01-01)", "`name` is now `title`"), ("  @required", "`title` must not be null")];
+    for (tag, message) in changes {
+        space.write("contracts/row.contract", format!("Contract: Row\n  id  int64  @required\n  title  string{tag}\n"));
+        space.runi(&["run"]).exits(1).stderr_has(&[message]);
+    }
+}

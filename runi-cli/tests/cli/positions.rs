@@ -323,3 +323,66 @@ fn a_restore_without_the_position_is_noticed() {
     space.runi(&["run"]).exits(1).stderr_has(&["but not its position", "runi table restore"]);
     assert_eq!(sizes(&space), [1, 2, 2]);
 }
+
+#[test]
+fn a_batch_whose_rows_have_changed_is_not_replaced() {
+    for new in ["since=last", "since=id", "stream=true"] {
+        let space = space();
+        space.replace("features/orders.dsl", "since=last", new);
+        arrive(&space, 0);
+        run(&space);
+        space.write("in/1.csv", "id\n1\n2\n");
+        run(&space);
+        lose_commit(&space, "two");
+        space.write("in/1.csv", "id\n3\n4\n");
+        space.runi(&["run"]).exits(1).stderr_has(&["`runi run load --accept-gaps`"]);
+        space.runi(&["run", "load", "--accept-gaps"]).exits(0);
+        arrive(&space, 5);
+        run(&space);
+        // A stream does not read a changed file again.
+        let read_again = if new == "stream=true" { 0 } else { 2 };
+        assert_eq!(sizes(&space)[..2], [4 + read_again, 2 + read_again], "{new}");
+    }
+}
+
+#[test]
+fn the_position_of_a_column_never_goes_back() {
+    let space = space();
+    space.replace("features/orders.dsl", "since=last", "since=id");
+    for id in [100, 50, 100] {
+        space.write("in/export.csv", format!("id\n{id}\n"));
+        run(&space);
+    }
+    assert_eq!(sizes(&space), [1, 1, 0]);
+}
+
+#[test]
+fn the_position_of_a_column_is_not_used_for_another_table() {
+    let space = space();
+    arrive(&space, 7);
+    run(&space);
+    let source = r#"@source(type=delta, path="out/one", contract=Order, since=id) as orders"#;
+    let sink = r#"@sink(type=delta, path="out/copy", contract=Order, mode=append)"#;
+    space.write("features/copy.dsl", format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"));
+    run(&space);
+    space.replace("features/copy.dsl", "out/one", "out/two");
+    space.runi(&["run"]).exits(1).stderr_has(&["is another table"]);
+    space.runi(&["run", "copy", "--accept-gaps"]).exits(0);
+    run(&space);
+    assert_eq!(space.table("out/copy").len(), 1);
+}
+
+#[test]
+fn a_reader_is_told_that_a_vacuum_has_deleted_its_new_files() {
+    let space = space();
+    let source = r#"@source(type=delta, path="out/one", contract=Order, since=last) as orders"#;
+    let sink = r#"@sink(type=delta, path="out/copy", contract=Order, mode=append)"#;
+    space.write("features/copy.dsl", format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"));
+    arrive(&space, 0);
+    run(&space);
+    arrive(&space, 1);
+    space.runi(&["run", "load"]).exits(0);
+    space.runi(&["table", "compact", "out/one", "--yes"]).exits(0);
+    space.runi(&["table", "vacuum", "out/one", "--keep", "0s", "--yes"]).exits(0);
+    space.runi(&["run", "copy"]).exits(1).stderr_has(&["a vacuum has deleted them"]);
+}

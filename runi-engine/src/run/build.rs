@@ -210,7 +210,8 @@ impl Builder<'_> {
         let contract = match &source.contract {
             Some(binding) => {
                 let mut contract = self.contract(node.id, &node.name, StageKind::Source, binding, &schema, &node.sensitive)?;
-                contract.stage.greatest = source.since.as_ref().map(|since| Mutex::new(Greatest::new(&since.column)));
+                let start = self.context.start.as_ref();
+                contract.stage.greatest = source.since.as_ref().map(|since| Mutex::new(Greatest::new(&node.name, since, start)));
                 contract.stage.repeated = self.context.stream.as_ref().and_then(|stream| stream.repeated(node.id));
                 Some(contract)
             }

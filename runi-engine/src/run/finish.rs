@@ -7,7 +7,7 @@ use super::identity::{batch, place, unknown_batch};
 use super::position::Start;
 use super::quarantine_writer::QuarantineWriter;
 use super::shown;
-use super::since::position_name;
+use super::since::{Counts, position_name};
 use super::sink_writer::SinkWriter;
 use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
@@ -111,7 +111,7 @@ pub(crate) fn finish(
     }
     record.verdicts = verdicts(pipeline, &node_counts(pipeline, executor))?;
     record.verdicts.extend(freshness(pipeline, context, executor));
-    move_positions(pipeline, context, executor, record)?;
+    let counts = move_positions(pipeline, context, executor, record)?;
     context.check()?;
     if let Some(stream) = &context.stream {
         stream.count_once(record);
@@ -128,7 +128,7 @@ pub(crate) fn finish(
         return publish(pipeline, with_rows(quarantined), RunStatus::Failed, &batch, context, record, journal);
     }
     let has_rows = staged.iter().chain(&quarantined).any(|(_, output)| output.published().rows > 0);
-    let change = |start: &Start| start.change(pipeline, record, batch.identity.as_ref(), context.evaluation.clock.0, has_rows);
+    let change = |start: &Start| start.change(pipeline, record, &counts, batch.identity.as_ref(), context.evaluation.clock.0, has_rows);
     batch.position = context.start.as_ref().map(change).transpose()?;
     record.batch.clone_from(&batch.identity);
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
@@ -256,9 +256,15 @@ fn without_repeated(
     Ok(rest)
 }
 
-/// Moves the positions of the sources with `since=COLUMN` to their newest valid rows.
-fn move_positions(pipeline: &Pipeline, context: &RunContext, executor: &Executor, record: &mut RunRecord) -> Result<(), EngineError> {
+/// Moves the positions of the sources with `since=COLUMN` to their newest valid rows. Returns their counts, by the names of the positions.
+fn move_positions(
+    pipeline: &Pipeline,
+    context: &RunContext,
+    executor: &Executor,
+    record: &mut RunRecord,
+) -> Result<BTreeMap<String, Counts>, EngineError> {
     const DAY: i64 = 86_400_000;
+    let mut counts = BTreeMap::new();
     for stage in executor.trees.iter().filter_map(|tree| tree.stages.get(&tree.root)) {
         let Some(greatest) = stage.contract.as_ref().and_then(|contract| contract.stage.greatest.as_ref()) else { continue };
         let Some(Node { name, kind: NodeKind::Source(SourceNode { since: Some(since), .. }), .. }) = pipeline.nodes.get(stage.id.index())
@@ -267,6 +273,7 @@ fn move_positions(pipeline: &Pipeline, context: &RunContext, executor: &Executor
         };
         let position_name = position_name(name, since);
         let before = context.start.as_ref().and_then(|start| start.read.read.values.get(&position_name));
+        counts.insert(position_name.clone(), lock(greatest).counts);
         // A day is enough for all time zones.
         match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
             Some((position, true)) => {
@@ -279,7 +286,7 @@ fn move_positions(pipeline: &Pipeline, context: &RunContext, executor: &Executor
             None => record.positions.insert(position_name, before.cloned().unwrap_or_default()),
         };
     }
-    Ok(())
+    Ok(counts)
 }
 
 /// The records of all stages, in the order of the scenario.

@@ -2,10 +2,12 @@
 //!
 //! Each table of the scenario stores the position in the same commit as the rows, so any machine can go on from there. If a machine is lost
 //! between the commits of two tables, one of them is a batch ahead. The next run then starts before this batch, and replaces it.
+//! A table also lacks a batch if it is new or restored, and the input may have changed since. So a run only replaces what it has read again.
 
-use super::RunOptions;
 use super::identity::{place, series};
+use super::since::{Counts, position_name};
 use super::stream::State;
+use super::{Rewrites, RunOptions};
 use crate::connector::Target;
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
@@ -13,7 +15,7 @@ use crate::sink::{NO_POSITION, NewPosition, PositionChange};
 use crate::source::{Read, ReadBefore, Seen};
 use chrono::{DateTime, Utc};
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode};
+use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +37,9 @@ pub(super) struct Position {
     added: Read,
     /// The files in which the batch has searched for rows with `since=COLUMN`.
     searched: BTreeSet<String>,
+    /// See [`Counts::new`], by the name of the position.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    counts: BTreeMap<String, u64>,
     /// The state of a stream before the batch, and after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stream: Option<(State, State)>,
@@ -73,9 +78,21 @@ pub(crate) struct Start {
     inputs: Option<String>,
     /// The position of each table, by the name of its sink. Empty with `--again`.
     found: BTreeMap<String, i64>,
-    /// The sinks that are a batch ahead, each with the files and columns from which this batch has rows.
-    ahead: Vec<(String, Vec<String>)>,
+    /// See [`Position::searched`], for the batch before this position.
+    searched: BTreeSet<String>,
+    ahead: Vec<Ahead>,
     reads_all: bool,
+    accepts_gaps: bool,
+    rewrites: Rewrites,
+}
+
+/// A table that has a batch which others lack.
+#[derive(Debug)]
+struct Ahead {
+    sink: String,
+    /// Whether the run removes valid rows of this batch.
+    loses_rows: bool,
+    batch: Position,
 }
 
 /// A sink, and the position in its table.
@@ -95,22 +112,35 @@ impl Start {
             tables.map(|sink| Ok((sink, stored(pipeline, sink, options)?))).collect::<Result<Vec<Table<'_>>, EngineError>>()?;
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
         let can_go_back = !pipeline.sources().any(|(_, source)| source.previous);
-        let (id, found) = agree(&mut tables, can_go_back)?;
-        if !options.stream.accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
+        let accepts_gaps = options.stream.accepts_gaps;
+        let (id, found) = agree(&mut tables, can_go_back, accepts_gaps)?;
+        if !accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
             return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why: "the scenario is not a stream any more".to_owned() });
         }
-        let (mut read, mut inputs, mut ahead) = (Read::default(), None, Vec::new());
-        for (sink, Position { id: own, inputs: last, before, added, searched, .. }) in tables {
-            read = before;
-            if own == id {
-                read.extend(added);
-                inputs = last;
+        let (mut read, mut inputs, mut searched, mut ahead) = (Read::default(), None, BTreeSet::new(), Vec::new());
+        for (sink, mut batch) in tables {
+            read = std::mem::take(&mut batch.before);
+            if batch.id == id {
+                read.extend(batch.added);
+                (inputs, searched) = (batch.inputs, batch.searched);
             } else {
-                ahead.push((sink.name.clone(), added.files.into_keys().chain(added.values.into_keys()).chain(searched).collect()));
+                ahead.push(Ahead {
+                    sink: sink.name.clone(),
+                    loses_rows: sink.mode == WriteMode::Append && sink.route != Route::Invalid,
+                    batch,
+                });
             }
         }
+        ahead.sort_by_key(|ahead| !ahead.loses_rows);
+        let rewrites = if ahead.is_empty() { Rewrites::default() } else { Rewrites::load(&options.root)? };
         let read = ReadBefore::new(read, SourcePrivacy::new(pipeline), &options.root);
-        Ok(Some(Self { read, id, inputs: inputs.filter(|_| ahead.is_empty()), found, ahead, reads_all: options.reads_all }))
+        let inputs = inputs.filter(|_| ahead.is_empty());
+        Ok(Some(Self { read, id, inputs, found, searched, ahead, reads_all: options.reads_all, accepts_gaps, rewrites }))
+    }
+
+    /// The value of `since=COLUMN` at which the run starts, and that of the batch which it replaces.
+    pub(super) fn positions(&self, name: &str) -> [Option<String>; 2] {
+        [Some(&self.read.read), self.ahead.first().map(|ahead| &ahead.batch.added)].map(|read| read?.values.get(name).cloned())
     }
 
     /// Whether earlier runs have read something.
@@ -126,6 +156,7 @@ impl Start {
         &self,
         pipeline: &Pipeline,
         record: &RunRecord,
+        counts: &BTreeMap<String, Counts>,
         batch: Option<&BatchRecord>,
         started: DateTime<Utc>,
         has_rows: bool,
@@ -136,29 +167,73 @@ impl Start {
             if place(pipeline, input) == input.path { self.read.name(input) } else { place(pipeline, input).to_owned() }
         };
         let searched: BTreeSet<String> = record.inputs.iter().filter(by_column).map(name).collect();
-        for (sink, replaced) in &self.ahead {
-            let is_read = |name: &String| added.files.contains_key(name) || added.values.contains_key(name) || searched.contains(name);
-            if let Some(missing) = replaced.iter().find(|name| !is_read(name)) {
+        let command = format!("`runi run {} --accept-gaps`", pipeline.slug);
+        for ahead in &self.ahead {
+            if let Some(missing) = self.missing(ahead, &added, &searched, counts) {
                 let why = format!(
                     "its table has got a batch that other tables of the scenario lack, but the rows from `{missing}` are gone; put them back, or \
-                     delete the tables to load them anew"
+                     leave the other tables without them: {command}"
                 );
-                return Err(EngineError::sink(sink, why));
+                return Err(EngineError::sink(&ahead.sink, why));
             }
         }
+        if let Some(input) = record.inputs.iter().find(|input| self.is_other_table(pipeline, input)) {
+            let message = format!(
+                "is another table than earlier runs have read, so their position would skip its older rows; read all of them with `--again`, or \
+                 go on from this position: {command}"
+            );
+            return Err(EngineError::BadInput { source_name: input.name.clone(), file: name(input), message });
+        }
         let inputs = batch.map(|batch| batch.inputs.clone());
-        let has_nothing_new = added.files.is_empty() && added.values.is_empty() && self.ahead.is_empty() && self.is_later();
+        // Without a new position, the next run would meet the same gap.
+        let is_settled = self.ahead.is_empty() && self.is_later() && !self.accepts_gaps;
+        let has_nothing_new = added.files.is_empty() && added.values.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
         let is_same = is_idle || has_nothing_new && inputs.is_some() && inputs == self.inputs;
         let next = if is_same {
             None
         } else {
             let before = self.read.confirmed_at(milliseconds(started));
-            Some(Position { id: new_id(), from: self.id, inputs, before, added, searched, ..Position::default() }.to_new()?)
+            let counts = counts.iter().map(|(name, counts)| (name.clone(), counts.new)).collect();
+            Some(Position { id: new_id(), from: self.id, inputs, before, added, searched, counts, ..Position::default() }.to_new()?)
         };
         let refilled =
             pipeline.sinks.iter().filter(|sink| self.reads_all && sink.route != Route::Invalid).map(|sink| sink.name.clone()).collect();
         Ok(PositionChange { start: self.id, found: self.found.clone(), refilled, is_idle, is_stream: false, next })
+    }
+
+    /// A file or a column from which the batch of a table has rows that this run has not read again.
+    fn missing<'a>(
+        &self,
+        ahead: &'a Ahead,
+        added: &Read,
+        searched: &BTreeSet<String>,
+        counts: &BTreeMap<String, Counts>,
+    ) -> Option<&'a String> {
+        let Ahead { loses_rows, batch, .. } = ahead;
+        let is_changed = |(name, old): &(&String, &Seen)| match (old, added.files.get(*name)) {
+            (Seen::File { digest: old, .. }, Some(Seen::File { digest, .. })) => {
+                *loses_rows && self.rewrites.history(digest).all(|digest| digest != old)
+            }
+            (_, new) => new.is_none(),
+        };
+        let has_less = |name: &String| counts.get(name).map(|counts| counts.repeated) < batch.counts.get(name).copied();
+        let file = batch
+            .added
+            .files
+            .iter()
+            .find(is_changed)
+            .map(|(name, _)| name)
+            .or(batch.searched.iter().find(|name| !searched.contains(*name)));
+        file.or_else(|| batch.added.values.keys().find(|name| !added.values.contains_key(*name) || *loses_rows && has_less(name)))
+    }
+
+    /// Whether `since=COLUMN` has got its position from a table with another name. The table may move to another server.
+    fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
+        let Some(SourceNode { since: Some(since), location, .. }) = source(pipeline, &input.name) else { return false };
+        let is_same = |earlier: &String| earlier.rsplit('/').next() == place(pipeline, input).rsplit('/').next();
+        let has_position = self.read.read.values.contains_key(&position_name(&input.name, since)) && !self.searched.is_empty();
+        location.format.is_table() && has_position && !self.accepts_gaps && !self.searched.iter().any(is_same)
     }
 
     /// What a run has read for the first time.
@@ -184,12 +259,17 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
 }
 
 /// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
-pub(super) fn agree(tables: &mut Vec<Table<'_>>, can_go_back: bool) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
+/// With `leaves_gap`, the tables that lack the last batch do not get it.
+pub(super) fn agree(tables: &mut Vec<Table<'_>>, can_go_back: bool, leaves_gap: bool) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
     // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
     if common(tables, can_go_back).is_none() && tables.iter().any(|(sink, _)| sink.route != Route::Invalid) {
         tables.retain(|(sink, _)| sink.route != Route::Invalid);
     }
-    let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
+    let mut id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
+    if let Some(ahead) = tables.iter().map(|(_, position)| position.id).find(|ahead| leaves_gap && *ahead != id) {
+        tables.retain(|(_, position)| position.id == ahead);
+        id = ahead;
+    }
     // Without a position, a quarantine may still have the rows of failed runs.
     let counts = |(sink, position): &&Table<'_>| sink.route != Route::Invalid || position.id != NO_POSITION;
     let found = tables.iter().filter(counts).map(|(sink, position)| (sink.name.clone(), position.id)).collect();

@@ -21,20 +21,39 @@ pub(crate) struct Greatest {
     column: String,
     /// The value as a number, and its type.
     found: Option<(i64, DataType)>,
+    /// The position at which the run starts, and that of the batch which it replaces.
+    positions: [Option<String>; 2],
+    pub(crate) counts: Counts,
+}
+
+/// How many valid rows are after the position at which a run starts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Counts {
+    pub(crate) new: u64,
+    /// Those of them that the replaced batch can have.
+    pub(crate) repeated: u64,
 }
 
 const CONTEXT: &str = "cannot find the newest row";
 
 impl Greatest {
-    pub(crate) fn new(column: &str) -> Self {
-        Self { column: column.to_owned(), found: None }
+    pub(crate) fn new(source: &str, since: &Since, start: Option<&Start>) -> Self {
+        let positions = start.map(|start| start.positions(&position_name(source, since))).unwrap_or_default();
+        Self { column: since.column.clone(), found: None, positions, counts: Counts::default() }
     }
 
     pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
         let column =
             batch.column_by_name(&self.column).ok_or_else(|| EngineError::bug(CONTEXT, format!("there is no `{}`", self.column)))?;
         let numbers = cast(column, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
-        if let Some(greatest) = max(numbers.as_primitive::<Int64Type>())
+        let numbers = numbers.as_primitive::<Int64Type>();
+        let [start, replaced] = self.positions.each_ref().map(|position| number(position.as_ref()?, column.data_type()));
+        for value in numbers.iter().filter(|value| *value > start) {
+            self.counts.new += 1;
+            self.counts.repeated += u64::from(value <= replaced);
+        }
+        // A position never goes back, also if the source has lost its newest rows.
+        if let Some(greatest) = max(numbers).filter(|greatest| Some(*greatest) > start)
             && self.found.as_ref().is_none_or(|(found, _)| greatest > *found)
         {
             self.found = Some((greatest, column.data_type().clone()));
@@ -68,17 +87,20 @@ fn text(value: i64, ty: &DataType) -> Result<String, EngineError> {
     Ok(typed.as_string::<i32>().value(0).to_owned())
 }
 
+/// The opposite of [`text`].
+fn number(text: &str, ty: &DataType) -> Option<i64> {
+    let number = cast(&StringArray::from(vec![text]), ty).and_then(|typed| cast(&typed, &DataType::Int64)).ok()?;
+    number.as_primitive::<Int64Type>().iter().next()?
+}
+
 /// An earlier value, moved back by `lookback`, but not before the year 1.
 fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<String, EngineError> {
     const FIRST: f64 = -62_135_596_800_000.0;
     let Some(ticks) = per_millisecond(ty) else { return Ok(position.to_owned()) };
-    let read: ArrayRef = Arc::new(StringArray::from(vec![position]));
-    let number = cast(&read, ty).and_then(|typed| cast(&typed, &DataType::Int64)).map_err(EngineError::engine(CONTEXT))?;
-    if number.is_null(0) {
-        return Err(EngineError::bug(CONTEXT, format!("the table has the invalid position `{position}`")));
-    }
+    let number =
+        number(position, ty).ok_or_else(|| EngineError::bug(CONTEXT, format!("the table has the invalid position `{position}`")))?;
     let distance = (lookback.ms as f64 * ticks).ceil() as i64;
-    let earlier = number.as_primitive::<Int64Type>().value(0).saturating_sub(distance);
+    let earlier = number.saturating_sub(distance);
     text(earlier.max((FIRST * ticks) as i64), ty)
 }
 

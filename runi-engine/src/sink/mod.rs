@@ -114,6 +114,28 @@ pub struct SinkSpec<'a> {
 }
 
 impl<'a> SinkSpec<'a> {
+    /// Refuses a new column of a database table if readers of the contract need values in its earlier rows. `has` is whether a column exists.
+    pub(crate) fn check_new_columns(&self, has: impl Fn(&str) -> bool) -> Result<(), EngineError> {
+        if !self.mode.keeps_rows() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
+            return Ok(());
+        }
+        let stored = self.schema.fields().iter().rev().skip(usize::from(self.mode.delete().is_some()));
+        for field in stored.filter(|field| !has(field.name())) {
+            let name = field.name();
+            let why = match self.renamed.iter().find(|(from, to)| to == name && has(from)) {
+                Some((from, _)) => {
+                    format!("`{from}` is now `{name}`, but the table has the old name; rename its column with `alter table`")
+                }
+                None if field.is_nullable() => continue,
+                None => format!(
+                    "`{name}` must not be null, but the rows in the table do not have it; add the column with values, or remove `@required`"
+                ),
+            };
+            return Err(EngineError::sink(self.name, why));
+        }
+        Ok(())
+    }
+
     /// A sink of a scenario, with the columns that it writes.
     pub(crate) fn of(sink: &'a SinkNode, schema: SchemaRef, root: &'a Path, run_id: &'a str, interrupt: &Arc<AtomicBool>) -> Self {
         let contracts = || sink.contract.iter().map(|binding| &binding.contract);

@@ -7,12 +7,12 @@ use crate::parts;
 use crate::text;
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema};
 use arrow::ipc::reader::{FileReader, StreamReader};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::ConvertedType;
 use parquet::schema::types::SchemaDescriptor;
 use runi_engine::error::EngineError;
-use runi_engine::json;
 use runi_engine::sql::types::{from_arrow, to_arrow};
+use runi_engine::{int96, json};
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
 use serde_json::Value;
@@ -28,9 +28,9 @@ pub(crate) const TEXT_PARTS: &[&str] =
 pub(super) fn read_schema(format: Format, path: &Path) -> Result<(Contract, Vec<Loss>), ImportError> {
     let mut file = File::open(path).map_err(EngineError::io("read", path))?;
     let schema = if format == Format::Parquet {
-        let builder = ParquetRecordBatchReaderBuilder::try_new(file);
-        builder
-            .map(|builder| with_json_marks(builder.schema(), builder.parquet_schema()))
+        ArrowReaderMetadata::load(&file, ArrowReaderOptions::new())
+            .and_then(int96::in_microseconds)
+            .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
             .map_err(|error| ImportError::unreadable("parquet", error.to_string(), None))?
     } else {
         // The stream format does not begin with the magic bytes.

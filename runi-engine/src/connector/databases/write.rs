@@ -48,8 +48,10 @@ pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn 
     let claim = Claim::take(shared, &site, &address)?;
     if let Some(site) = shared.existing(&address)? {
         let target = shared.connect_until(&site, Access::Read, &spec.interrupt)?.describe(&address.table);
-        let check = |target| changes.spelled(address.system, Some(&target)).check(&target);
-        target.and_then(|target| target.map_or(Ok(()), check)).map_err(failed(spec.name, &address))?;
+        if let Some(target) = target.map_err(failed(spec.name, &address))? {
+            changes.spelled(address.system, Some(&target)).check(&target).map_err(failed(spec.name, &address))?;
+            spec.check_new_columns(|name| target.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name)))?;
+        }
     }
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
     let (shared, load, interrupt) = (Arc::clone(shared), Load::new(spec, changes, file), Arc::clone(&spec.interrupt));

@@ -45,7 +45,7 @@ pub(super) struct TableColumn {
     /// As in `create table`.
     pub(super) ty: String,
     /// The name of the type without its settings. For a domain, that of the type below it.
-    base: String,
+    pub(super) base: String,
     is_nested: bool,
     pub(super) is_array: bool,
     pub(super) is_required: bool,

@@ -1,7 +1,7 @@
 //! Compares the columns of a sink with those of its table.
 
 use super::catalog::{Relation, TableColumn};
-use arrow::datatypes::{DataType, Field, TimeUnit};
+use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use runi_model::sql::quote_name;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,21 @@ pub(super) fn compare(staged: &[StagedColumn], target: Option<&Relation>) -> Res
         return Err(format!("the table needs a value in the column `{}`, which the sink does not write", missing.name));
     }
     staged.iter().map(|column| NewColumn::new(column, target)).collect()
+}
+
+/// A column without a zone gets times in UTC, but a source reads them in the zone of its field.
+pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), String> {
+    for TableColumn { name, .. } in target.columns.iter().filter(|column| column.base == "timestamp" && !column.is_array) {
+        if let Ok(DataType::Timestamp(_, Some(zone))) = schema.field_with_name(name).map(Field::data_type)
+            && !["UTC", "+00:00"].contains(&&**zone)
+        {
+            return Err(format!(
+                "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them in UTC or without a zone, or change \
+                 the column to `timestamptz`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl NewColumn {

@@ -36,6 +36,10 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     }
     let columns = spec.schema.fields().iter().map(|field| StagedColumn::new(field)).collect::<Result<Vec<_>, _>>().map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
+    if let Some(target) = &target {
+        spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))?;
+        columns::check_zones(&spec.schema, target).map_err(refused)?;
+    }
 
     let (writer, directory, file) = staged::create(spec, &databases.root)?;
     let load = Load::new(spec, connection, table, columns, file);

@@ -205,9 +205,19 @@ impl<'p> Stream<'p> {
 impl<'p> Open<'p> {
     /// Asks the outputs where the stream stands, and reads the held records again.
     fn new(pipeline: &'p Pipeline, options: &RunOptions, follows: bool) -> Result<Self, EngineError> {
+        match Self::after_gap(pipeline, options, follows, None) {
+            Err(EngineError::RecordsGone { what, .. }) if options.stream.accepts_gaps => {
+                Self::after_gap(pipeline, options, follows, Some(what))
+            }
+            open => open,
+        }
+    }
+
+    /// `gap` says why the last batch cannot be repeated. The outputs that have it then keep it, and the others go on without it.
+    fn after_gap(pipeline: &'p Pipeline, options: &RunOptions, follows: bool, mut gap: Option<String>) -> Result<Self, EngineError> {
         let stream = pipeline.stream.as_ref().ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
         recover(pipeline, options)?;
-        let (mut outputs, committed) = Outputs::find(pipeline, options)?;
+        let (mut outputs, committed) = Outputs::find(pipeline, options, gap.is_some())?;
         if !follows {
             // As with other scenarios, a restore can go back to each run.
             outputs.recent.clear();
@@ -221,7 +231,8 @@ impl<'p> Open<'p> {
         let mut sources = Vec::new();
         for (source, stored) in stream.sources.iter().zip(state.sources).filter(|_| follower.is_none()) {
             let mut source = Source::open(pipeline, source, stream.window.as_ref(), stored, limits, options)?;
-            outputs.attempts.first().map_or(Ok(()), |attempt| source.check_repeatable(attempt, options.stream.accepts_gaps))?;
+            outputs.attempts.first().map_or(Ok(()), |attempt| source.check_repeatable(attempt))?;
+            source.note_gap(gap.take());
             sources.push(source);
         }
         let watermark = state.closed.max(state.provisional.as_ref().and_then(|provisional| provisional.watermark));

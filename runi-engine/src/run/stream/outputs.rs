@@ -102,7 +102,7 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
         let Some(place) = place else { continue };
         // The outputs may have been deleted since.
         let earlier = Pipeline { slug: record.slug, ..pipeline.clone() };
-        if !Outputs::find(&earlier, options).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
+        if !Outputs::find(&earlier, options, false).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
             let why = format!("the scenario `{}` has already added rows from the same source to `{place}`", record.scenario);
             return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why });
         }
@@ -111,8 +111,8 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
 }
 
 impl Outputs {
-    /// Finds the newest state that all outputs have reached.
-    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions) -> Result<(Self, State), EngineError> {
+    /// Finds the newest state that all outputs have reached. With `leaves_gap`, it is enough that one has.
+    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions, leaves_gap: bool) -> Result<(Self, State), EngineError> {
         let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes()).to_hex().chars().take(12).collect();
         // If no output can keep the position, the workspace does.
         let needs_own = !pipeline.sinks.iter().any(|sink| has_position(sink) && sink.route != Route::Invalid);
@@ -139,7 +139,7 @@ impl Outputs {
             tables.push((sink, position));
         }
         let recent = tables.first().map(|(_, position)| recent(position, options.stream.upkeep_batches)).unwrap_or_default();
-        let (id, found) = match agree(&mut tables, true) {
+        let (id, found) = match agree(&mut tables, true, leaves_gap) {
             // A snapshot gives all followers the same rows, also one that is new or restored.
             Err(_) if pipeline.followed_table().is_some() => {
                 tables.sort_by_key(|(_, position)| Reverse(position.stream.as_ref().map(|(_, after)| after.batches)));

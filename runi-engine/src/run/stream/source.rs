@@ -91,16 +91,22 @@ impl Source {
     }
 
     /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the state after this batch.
-    pub(super) fn check_repeatable(&mut self, replaced: &State, accepts_gaps: bool) -> Result<(), EngineError> {
-        let unread: BTreeSet<&str> = self.unread.iter().map(|file| &*file.name).collect();
+    pub(super) fn check_repeatable(&self, replaced: &State) -> Result<(), EngineError> {
         let old = replaced.sources.iter().find(|old| old.name == self.state.name && old.path == self.state.path);
-        let Some(lost) = old.and_then(|old| self.state.lacks(old, &unread)) else { return Ok(()) };
-        let gap = format!("{lost} is gone, but only some of the outputs have its rows");
-        if !accepts_gaps {
-            return Err(self.input.gone(gap));
+        let (Some(old), mut unread) = (old, BTreeSet::new()) else { return Ok(()) };
+        for (file, seen) in self.unread.iter().filter_map(|file| Some((file, old.files.get(&*file.name)?))) {
+            if content(file)? != seen.digest {
+                return Err(self.input.gone(format!("`{}` has changed, but only some of the outputs have its earlier rows", file.name)));
+            }
+            unread.insert(&*file.name);
         }
-        self.news.gaps.push(gap);
-        Ok(())
+        self.state
+            .lacks(old, &unread)
+            .map_or(Ok(()), |lost| Err(self.input.gone(format!("{lost} is gone, but only some of the outputs have its rows"))))
+    }
+
+    pub(super) fn note_gap(&mut self, gap: Option<String>) {
+        self.news.gaps.extend(gap);
     }
 
     /// Finds out what is new.

@@ -102,7 +102,8 @@ impl OldFile {
     fn new(sink: &str, name: String, file: DataFile) -> Result<Self, EngineError> {
         // The types of the table count, not those that the writer of the file has noted.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let metadata = ArrowReaderMetadata::load(&file.open()?, options).map_err(|error| EncodeError::from(error).at(sink, file.path()))?;
+        let metadata = ArrowReaderMetadata::load(&file.open()?, options).and_then(crate::int96::in_microseconds);
+        let metadata = metadata.map_err(|error| EncodeError::from(error).at(sink, file.path()))?;
         Ok(Self { name, file, partition: Partition::default(), metadata, deleted: Arc::default(), found: None, newer: KeySet::default() })
     }
 

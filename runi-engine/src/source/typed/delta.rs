@@ -13,6 +13,7 @@ use crate::source::{OpenSource, ReadOptions, SourceSpec, drift};
 use arrow::datatypes::{Schema, SchemaRef};
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::{DeltaTable, DeltaTableError};
+use object_store::ObjectStoreExt;
 use runi_model::ir::scheme;
 use std::collections::HashMap;
 use std::path::{Component, Path, PathBuf};
@@ -194,6 +195,14 @@ async fn new_files(table: &DeltaTable, since: u64, ended: SystemTime) -> Result<
                 }
                 _ if version == since => {}
                 Action::Remove(file) if file.data_change => return Ok(Err(format!("has changed or deleted rows in version {version}"))),
+                Action::Remove(file) if files.iter().any(|new: &ActiveFile| new.path == file.path) => {
+                    let found = table.log_store().object_store(None).head(&object_store::path::Path::parse(&file.path)?).await;
+                    if matches!(found, Err(object_store::Error::NotFound { .. })) {
+                        return Ok(Err(format!(
+                            "has combined files in version {version}, and a vacuum has deleted them before this scenario read them"
+                        )));
+                    }
+                }
                 // Files that only combine others have no new rows.
                 Action::Add(file) if file.data_change => {
                     files.push(ActiveFile::new(file.path, file.size, file.partition_values, file.stats, file.deletion_vector));

@@ -6,9 +6,9 @@ use super::row_group::RowGroup;
 use super::{Columns, TypedFile, input_file};
 use crate::connector::{DataFile, OpenFile};
 use crate::deletion_vector::DeletedRows;
-use crate::digest;
 use crate::error::EngineError;
 use crate::source::{InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, foreign};
+use crate::{digest, int96};
 use arrow::datatypes::{DataType, Field, Schema};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::ParquetError;
@@ -59,7 +59,7 @@ pub(super) fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowRead
             Some(key) => ArrowReaderOptions::new().with_file_decryption_properties(key.decryption().map_err(bad)?),
             None => ArrowReaderOptions::new(),
         };
-        let metadata = ArrowReaderMetadata::load(&open, options.clone()).map_err(bad)?;
+        let metadata = ArrowReaderMetadata::load(&open, options.clone()).and_then(int96::in_microseconds).map_err(bad)?;
         check_columns(spec, file, &metadata)?;
         let fields: Vec<Field> = metadata.schema().fields().iter().map(|field| as_view(field)).collect();
         let wanted = Arc::new(Schema::new_with_metadata(fields, metadata.schema().metadata().clone()));

@@ -103,9 +103,10 @@ impl Types {
             Sql::Bool | Sql::Boolean => ColumnType::of(DataType::Boolean),
             Sql::Bit(None | Some(1)) => ColumnType::of(DataType::Boolean),
             Sql::Date | Sql::Date32 => ColumnType::of(DataType::Date),
-            Sql::Time(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => {
-                ColumnType::lossy(DataType::Time, "the offset of the time is dropped")
-            }
+            Sql::Time(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => ColumnType::lossy(
+                DataType::Time,
+                "a `time` has no offset, so values with one are quarantined; read the column as `string` to keep them",
+            ),
             Sql::Time(..) => ColumnType::of(DataType::Time),
             Sql::Datetime(precision) | Sql::TimestampNtz(precision) => timestamp(unit(*precision), None),
             Sql::Datetime64(precision, zone) => timestamp(unit(Some(*precision)), zone.as_deref()),
