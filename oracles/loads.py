@@ -71,7 +71,7 @@ def refusals(args, root):
     space.write("features/copy.dsl", COPY)
     space.write("contracts/order.contract", ORDERS.replace("amount  int64", "amount  timestamp(Europe/Paris)"))
     assert "the column `amount` has no time zone" in space.run("run", exit=1)
-    sql("alter table tests.orders drop column id")
+    sql("alter table tests.orders drop column id; insert into tests.orders values (null)")
     assert "`id` must not be null" in space.run("run", exit=1)
 
 

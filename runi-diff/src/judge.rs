@@ -9,7 +9,7 @@ mod accept;
 mod expiry;
 mod help;
 
-use super::change::{Change, Item};
+use super::change::{Change, Item, ItemKind};
 use super::contract::{LocatedContract, MakeEngine, compare_located};
 use super::finding::{Decision, Finding};
 use runi_model::compatibility::rules::{F001, X006};
@@ -180,6 +180,10 @@ impl Judge<'_> {
 /// The version bump that a change requires. Smaller than the rule's bump if this change breaks nothing.
 #[must_use]
 pub fn required_bump(change: &Change) -> Bump {
+    // Whom a workspace trusts changes nothing for those who use it.
+    if change.item.kind == ItemKind::Workspace && change.part == crate::settings::TRUST {
+        return Bump::Patch;
+    }
     let worst = change.consumer.max(change.producer);
     match (worst.breaks(), change.rule.bump) {
         // The contract did not change, so its version need not change either.

@@ -11,6 +11,9 @@ use runi_lang::workspace::{Environment, Herd, herd, plugin};
 use runi_model::compatibility::rules::P004;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The part of a workspace that its keys and its policy are.
+pub(super) const TRUST: &str = "trust";
+
 /// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
 pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     let item = pair.workspace_item();
@@ -20,7 +23,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     };
     let in_manifest = |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
     let mut changes = Vec::from_iter(change(
-        "trust".to_owned(),
+        TRUST.to_owned(),
         "the workspace".to_owned(),
         of_trust(&pair.base.manifest, &pair.head.manifest),
         in_manifest("workspace"),

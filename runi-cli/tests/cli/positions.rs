@@ -336,7 +336,7 @@ fn a_batch_whose_rows_have_changed_is_not_replaced() {
         lose_commit(&space, "two");
         space.write("in/1.csv", "id\n3\n4\n");
         space.runi(&["run"]).exits(1).stderr_has(&["`runi run load --accept-gaps`"]);
-        space.runi(&["run", "load", "--accept-gaps"]).exits(0);
+        space.runi(&["run", "load", "--accept-gaps"]).exits(0).stdout_has(&["left out of `two`"]);
         arrive(&space, 5);
         run(&space);
         // A stream does not read a changed file again.
@@ -385,4 +385,51 @@ fn a_reader_is_told_that_a_vacuum_has_deleted_its_new_files() {
     space.runi(&["table", "compact", "out/one", "--yes"]).exits(0);
     space.runi(&["table", "vacuum", "out/one", "--keep", "0s", "--yes"]).exits(0);
     space.runi(&["run", "copy"]).exits(1).stderr_has(&["a vacuum has deleted them"]);
+}
+
+#[test]
+fn a_gap_is_only_left_if_a_table_cannot_catch_up() {
+    for new in ["since=last", "since=id", "stream=true"] {
+        let space = space();
+        space.replace("features/orders.dsl", "since=last", new);
+        for id in 0..2 {
+            arrive(&space, id);
+            run(&space);
+        }
+        lose_commit(&space, "two");
+        space.write("in/1.csv", "id\n1\n-1\n2\n");
+        space.runi(&["run", "--accept-gaps"]).exits(0);
+        assert_eq!(sizes(&space)[..2], [3, 3], "{new}");
+        for id in 3..5 {
+            arrive(&space, id);
+            run(&space);
+        }
+        (0..2).for_each(|_| lose_commit(&space, "two"));
+        space.runi(&["run"]).exits(1).stderr_has(&["has other batches"]);
+        arrive(&space, 5);
+        space.runi(&["run", "--accept-gaps"]).exits(0);
+        run(&space);
+        assert_eq!(sizes(&space)[..2], [6, 4], "{new}");
+    }
+}
+
+#[test]
+fn a_stream_notices_a_file_that_is_replaced_within_the_same_second() {
+    let space = space();
+    space.replace("features/orders.dsl", "since=last", "stream=true");
+    arrive(&space, 1);
+    run(&space);
+    space.write("in/1.csv", "id\n2\n-1\n");
+    space.runi(&["run"]).exits(1).stderr_has(&["`in/1.csv` has changed"]);
+}
+
+#[test]
+fn a_table_is_not_read_as_files() {
+    let space = space();
+    arrive(&space, 1);
+    run(&space);
+    space.replace("features/orders.dsl", r#"type=csv, path="in/**/*.csv""#, r#"type=parquet, path="in/table""#);
+    std::fs::rename(space.path("out/one"), space.path("in/table")).unwrap();
+    std::fs::remove_dir_all(space.path("out")).unwrap();
+    space.runi(&["run"]).exits(1).stderr_has(&["write `type=delta`"]);
 }

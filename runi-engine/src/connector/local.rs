@@ -162,6 +162,9 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
     let full = resolve(spec)?;
     let mut paths = Vec::new();
     if full.is_dir() {
+        if matches!(spec.location.format, Format::Parquet { .. }) && full.join("_delta_log").is_dir() {
+            return Err(spec.bad_input(pattern, "is a Delta table, whose files also have rows that were deleted; write `type=delta`"));
+        }
         walk(&full, false, &mut paths)?;
         let format = spec.location.format.record_format();
         paths.retain(|path| format.has_file(&path.to_string_lossy()));

@@ -74,7 +74,7 @@ use quarantine_writer::QuarantineWriter;
 use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RecordFormat};
-use runi_model::record::{ReplayedRecord, RunError, RunRecord, RunStatus};
+use runi_model::record::{DriftRecord, ReplayedRecord, RunError, RunRecord, RunStatus};
 use sink_writer::SinkWriter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -229,7 +229,18 @@ fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Ar
     let _inside = span.enter();
     let (mut journal, examples) = (None, Arc::<Examples>::default());
     let result = timeout::limited(pipeline.timeout, options, |options| {
-        attempt(pipeline, options, stream?, clock, &examples, &mut record, &mut journal)
+        let stream = stream?;
+        let mut run = |repeats| {
+            // Recover before any source is read, because it may be an output of the killed run.
+            recover(pipeline, options)?;
+            let start = if stream.is_some() { None } else { Start::find(pipeline, options, repeats)? };
+            attempt(pipeline, options, (start, stream.clone()), clock, &examples, &mut record, &mut journal)
+        };
+        match run(true) {
+            // Only reading tells whether a batch can be repeated.
+            Err(EngineError::RecordsGone { .. }) if stream.is_none() && options.stream.accepts_gaps => run(false),
+            result => result,
+        }
     });
     record.status = match &result {
         Ok(()) if !record.has_failed_checks() => RunStatus::Succeeded,
@@ -281,15 +292,12 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
 fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
-    stream: Option<Arc<StreamBatch>>,
+    (start, stream): (Option<Start>, Option<Arc<StreamBatch>>),
     clock: RunClock,
     examples: &Arc<Examples>,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
-    // Recover before any source is read, because it may be an output of the killed run.
-    recover(pipeline, options)?;
-    let start = if stream.is_some() { None } else { Start::find(pipeline, options)? };
     let pipeline = match &start {
         Some(start) => &*since::with_positions(pipeline, start)?,
         None => pipeline,
@@ -334,6 +342,9 @@ fn attempt(
     };
     let session = QuerySession::for_run(&context.evaluation, &limits)?;
     record.drift = finish::drift_records(pipeline, &sources);
+    let gap =
+        context.start.as_ref().and_then(|start| start.gap(pipeline)).zip(pipeline.sources().find(|(_, source)| source.reads_only_new()));
+    record.drift.extend(gap.map(|(message, (node, _))| DriftRecord { source: node.name.clone(), message }));
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;

@@ -4,16 +4,17 @@
 //! between the commits of two tables, one of them is a batch ahead. The next run then starts before this batch, and replaces it.
 //! A table also lacks a batch if it is new or restored, and the input may have changed since. So a run only replaces what it has read again.
 
+use super::RunOptions;
 use super::identity::{place, series};
 use super::since::{Counts, position_name};
 use super::stream::State;
-use super::{Rewrites, RunOptions};
 use crate::connector::Target;
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
 use crate::sink::{NO_POSITION, NewPosition, PositionChange};
 use crate::source::{Read, ReadBefore, Seen};
 use chrono::{DateTime, Utc};
+use runi_model::diagnostics::quoted_list;
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
@@ -31,6 +32,9 @@ pub(super) struct Position {
     pub(super) id: i64,
     /// The position at which the batch has started.
     from: i64,
+    /// How many batches came before this one. A stream counts them in its state.
+    #[serde(default)]
+    number: u64,
     /// See [`BatchRecord::inputs`].
     inputs: Option<String>,
     before: Read,
@@ -74,6 +78,8 @@ impl Position {
 pub(crate) struct Start {
     pub(crate) read: ReadBefore,
     id: i64,
+    /// See [`Position::number`], for the next batch.
+    number: u64,
     /// What the batch before this position has read, if it is the last one of all tables.
     inputs: Option<String>,
     /// The position of each table, by the name of its sink. Empty with `--again`.
@@ -83,7 +89,6 @@ pub(crate) struct Start {
     ahead: Vec<Ahead>,
     reads_all: bool,
     accepts_gaps: bool,
-    rewrites: Rewrites,
 }
 
 /// A table that has a batch which others lack.
@@ -99,11 +104,12 @@ struct Ahead {
 pub(super) type Table<'a> = (&'a SinkNode, Position);
 
 impl Start {
-    /// Asks the tables of the scenario. `None` if its sources always read everything.
+    /// Asks the tables of the scenario. `None` if its sources always read everything. With `repeats`, the run can repeat a batch that only some
+    /// tables have.
     ///
     /// # Errors
     /// When a table cannot be read, or no run can bring all tables to the same position.
-    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions) -> Result<Option<Self>, EngineError> {
+    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions, repeats: bool) -> Result<Option<Self>, EngineError> {
         if !options.recorded || !pipeline.sources().any(|(_, source)| source.reads_only_new()) {
             return Ok(None);
         }
@@ -111,13 +117,15 @@ impl Start {
         let mut tables =
             tables.map(|sink| Ok((sink, stored(pipeline, sink, options)?))).collect::<Result<Vec<Table<'_>>, EngineError>>()?;
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
-        let can_go_back = !pipeline.sources().any(|(_, source)| source.previous);
+        let can_go_back = repeats && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
         let (id, found) = agree(&mut tables, can_go_back, accepts_gaps)?;
         if !accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
             return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why: "the scenario is not a stream any more".to_owned() });
         }
         let (mut read, mut inputs, mut searched, mut ahead) = (Read::default(), None, BTreeSet::new(), Vec::new());
+        let number =
+            tables.iter().map(|(_, position)| position.number.saturating_add(u64::from(position.id == id))).max().unwrap_or_default();
         for (sink, mut batch) in tables {
             read = std::mem::take(&mut batch.before);
             if batch.id == id {
@@ -132,15 +140,20 @@ impl Start {
             }
         }
         ahead.sort_by_key(|ahead| !ahead.loses_rows);
-        let rewrites = if ahead.is_empty() { Rewrites::default() } else { Rewrites::load(&options.root)? };
-        let read = ReadBefore::new(read, SourcePrivacy::new(pipeline), &options.root);
+        let replaced = ahead.iter().filter(|ahead| ahead.loses_rows).flat_map(|ahead| ahead.batch.added.files.clone()).collect();
+        let read = ReadBefore::new(read, replaced, SourcePrivacy::new(pipeline), &options.root);
         let inputs = inputs.filter(|_| ahead.is_empty());
-        Ok(Some(Self { read, id, inputs, found, searched, ahead, reads_all: options.reads_all, accepts_gaps, rewrites }))
+        Ok(Some(Self { read, id, number, inputs, found, searched, ahead, reads_all: options.reads_all, accepts_gaps }))
     }
 
     /// The value of `since=COLUMN` at which the run starts, and that of the batch which it replaces.
     pub(super) fn positions(&self, name: &str) -> [Option<String>; 2] {
         [Some(&self.read.read), self.ahead.first().map(|ahead| &ahead.batch.added)].map(|read| read?.values.get(name).cloned())
+    }
+
+    /// See [`gap`].
+    pub(super) fn gap(&self, pipeline: &Pipeline) -> Option<String> {
+        gap(pipeline, &self.found)
     }
 
     /// Whether earlier runs have read something.
@@ -167,20 +180,16 @@ impl Start {
             if place(pipeline, input) == input.path { self.read.name(input) } else { place(pipeline, input).to_owned() }
         };
         let searched: BTreeSet<String> = record.inputs.iter().filter(by_column).map(name).collect();
-        let command = format!("`runi run {} --accept-gaps`", pipeline.slug);
-        for ahead in &self.ahead {
-            if let Some(missing) = self.missing(ahead, &added, &searched, counts) {
-                let why = format!(
-                    "its table has got a batch that other tables of the scenario lack, but the rows from `{missing}` are gone; put them back, or \
-                     leave the other tables without them: {command}"
-                );
-                return Err(EngineError::sink(&ahead.sink, why));
-            }
+        let slug = &pipeline.slug;
+        if let Some((ahead, missing)) = self.ahead.iter().find_map(|ahead| Some((ahead, self.missing(ahead, &added, &searched, counts)?))) {
+            let what = format!("{missing} are gone, but they belong to a batch that `{}` has and other tables lack", ahead.sink);
+            let source_name = pipeline.sources().find(|(_, source)| source.reads_only_new()).map(|(node, _)| node.name.clone());
+            return Err(EngineError::RecordsGone { slug: slug.clone(), source_name: source_name.unwrap_or_default(), what });
         }
         if let Some(input) = record.inputs.iter().find(|input| self.is_other_table(pipeline, input)) {
             let message = format!(
-                "is another table than earlier runs have read, so their position would skip its older rows; read all of them with `--again`, or \
-                 go on from this position: {command}"
+                "is another table than earlier runs have read, so their position would skip its older rows; delete the tables of the scenario to \
+                 load them anew, or go on from this position: `runi run {slug} --accept-gaps`"
             );
             return Err(EngineError::BadInput { source_name: input.name.clone(), file: name(input), message });
         }
@@ -195,37 +204,37 @@ impl Start {
         } else {
             let before = self.read.confirmed_at(milliseconds(started));
             let counts = counts.iter().map(|(name, counts)| (name.clone(), counts.new)).collect();
-            Some(Position { id: new_id(), from: self.id, inputs, before, added, searched, counts, ..Position::default() }.to_new()?)
+            Some(
+                Position {
+                    id: new_id(),
+                    from: self.id,
+                    number: self.number,
+                    inputs,
+                    before,
+                    added,
+                    searched,
+                    counts,
+                    ..Position::default()
+                }
+                .to_new()?,
+            )
         };
         let refilled =
             pipeline.sinks.iter().filter(|sink| self.reads_all && sink.route != Route::Invalid).map(|sink| sink.name.clone()).collect();
         Ok(PositionChange { start: self.id, found: self.found.clone(), refilled, is_idle, is_stream: false, next })
     }
 
-    /// A file or a column from which the batch of a table has rows that this run has not read again.
-    fn missing<'a>(
-        &self,
-        ahead: &'a Ahead,
-        added: &Read,
-        searched: &BTreeSet<String>,
-        counts: &BTreeMap<String, Counts>,
-    ) -> Option<&'a String> {
+    /// Names rows of the batch of a table that this run has not read again.
+    fn missing(&self, ahead: &Ahead, added: &Read, searched: &BTreeSet<String>, counts: &BTreeMap<String, Counts>) -> Option<String> {
         let Ahead { loses_rows, batch, .. } = ahead;
-        let is_changed = |(name, old): &(&String, &Seen)| match (old, added.files.get(*name)) {
-            (Seen::File { digest: old, .. }, Some(Seen::File { digest, .. })) => {
-                *loses_rows && self.rewrites.history(digest).all(|digest| digest != old)
-            }
-            (_, new) => new.is_none(),
-        };
-        let has_less = |name: &String| counts.get(name).map(|counts| counts.repeated) < batch.counts.get(name).copied();
-        let file = batch
-            .added
-            .files
-            .iter()
-            .find(is_changed)
-            .map(|(name, _)| name)
-            .or(batch.searched.iter().find(|name| !searched.contains(*name)));
-        file.or_else(|| batch.added.values.keys().find(|name| !added.values.contains_key(*name) || *loses_rows && has_less(name)))
+        let mut files = batch.added.files.keys().filter(|name| !added.files.contains_key(*name) || self.read.has_lost_rows(name));
+        if let Some(name) = files.next().or(batch.searched.difference(searched).next()) {
+            return Some(format!("the rows from `{name}`"));
+        }
+        let has_fewer = |name: &String| counts.get(name).map(|counts| counts.repeated) < batch.counts.get(name).copied();
+        let (name, value) =
+            batch.added.values.iter().find(|(name, _)| !added.values.contains_key(*name) || *loses_rows && has_fewer(name))?;
+        Some(format!("rows with `{name}` up to {value}"))
     }
 
     /// Whether `since=COLUMN` has got its position from a table with another name. The table may move to another server.
@@ -259,17 +268,21 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
 }
 
 /// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
-/// With `leaves_gap`, the tables that lack the last batch do not get it.
-pub(super) fn agree(tables: &mut Vec<Table<'_>>, can_go_back: bool, leaves_gap: bool) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
+/// With `accepts_gaps`, the furthest table counts if there is no other way.
+pub(super) fn agree(
+    tables: &mut Vec<Table<'_>>,
+    can_go_back: bool,
+    accepts_gaps: bool,
+) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
     // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
     if common(tables, can_go_back).is_none() && tables.iter().any(|(sink, _)| sink.route != Route::Invalid) {
         tables.retain(|(sink, _)| sink.route != Route::Invalid);
     }
-    let mut id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
-    if let Some(ahead) = tables.iter().map(|(_, position)| position.id).find(|ahead| leaves_gap && *ahead != id) {
-        tables.retain(|(_, position)| position.id == ahead);
-        id = ahead;
+    if accepts_gaps && common(tables, can_go_back).is_none() {
+        let furthest = tables.iter().max_by_key(progress).map(|(_, position)| position.id);
+        tables.retain(|(_, position)| Some(position.id) == furthest);
     }
+    let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
     // Without a position, a quarantine may still have the rows of failed runs.
     let counts = |(sink, position): &&Table<'_>| sink.route != Route::Invalid || position.id != NO_POSITION;
     let found = tables.iter().filter(counts).map(|(sink, position)| (sink.name.clone(), position.id)).collect();
@@ -303,19 +316,28 @@ pub(super) fn stored(pipeline: &Pipeline, sink: &SinkNode, options: &RunOptions)
     })
 }
 
+/// Names the outputs that go on although they lack rows. `found` is the result of [`agree`].
+pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<String> {
+    let has_position = |sink: &&SinkNode| sink.route != Route::Invalid && (sink.location.format.is_table() || sink.adds_files());
+    let lacking: Vec<String> =
+        pipeline.sinks.iter().filter(has_position).map(|sink| sink.name.clone()).filter(|name| !found.contains_key(name)).collect();
+    (!found.is_empty() && !lacking.is_empty()).then(|| format!("rows that other outputs have are left out of {}", quoted_list(&lacking)))
+}
+
+/// Orders tables by how much they have got.
+fn progress((_, position): &&Table<'_>) -> (bool, u64) {
+    (position.id != NO_POSITION, position.stream.as_ref().map_or(position.number, |(_, after)| after.batches))
+}
+
 /// The error for tables that have got different batches.
 fn differing(tables: &[Table<'_>]) -> EngineError {
-    let size = |(_, position): &&(&SinkNode, Position)| {
-        let batches = position.stream.as_ref().map(|(_, after)| after.batches);
-        (position.id != NO_POSITION, batches, position.before.files.len() + position.added.files.len())
-    };
-    let (Some((behind, position)), Some((ahead, _))) = (tables.iter().min_by_key(size), tables.iter().max_by_key(size)) else {
+    let (Some((behind, position)), Some((ahead, _))) = (tables.iter().min_by_key(progress), tables.iter().max_by_key(progress)) else {
         return EngineError::bug("cannot find the position", "there are no tables");
     };
     let state = if position.id == NO_POSITION { "is new" } else { "has other batches" };
     let why = format!(
         "its table {state}, but earlier runs have read rows for `{}` that would be left out; restore the tables to the same run, or delete them \
-         to load them anew. If no table has `mode=append`, `--again` reads everything without that",
+         to load them anew. If no table has `mode=append`, `--again` reads everything without that. `--accept-gaps` goes on without these rows",
         ahead.name
     );
     EngineError::sink(&behind.name, why)

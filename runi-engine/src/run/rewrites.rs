@@ -150,7 +150,7 @@ impl Reader {
         if !self.follows_versions() {
             return Ok(());
         }
-        let Some(start) = Start::find(&self.pipeline, options)?.filter(Start::is_later) else { return Ok(()) };
+        let Some(start) = Start::find(&self.pipeline, options, true)?.filter(Start::is_later) else { return Ok(()) };
         if self.read(Some(&start.read), options)?.iter().all(|file| file.records == 0) {
             return Ok(());
         }

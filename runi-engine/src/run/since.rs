@@ -26,7 +26,7 @@ pub(crate) struct Greatest {
     pub(crate) counts: Counts,
 }
 
-/// How many valid rows are after the position at which a run starts.
+/// How many valid rows are after the position at which a run starts. In the first run, rows without a value count, too.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) new: u64,
@@ -48,7 +48,7 @@ impl Greatest {
         let numbers = cast(column, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
         let numbers = numbers.as_primitive::<Int64Type>();
         let [start, replaced] = self.positions.each_ref().map(|position| number(position.as_ref()?, column.data_type()));
-        for value in numbers.iter().filter(|value| *value > start) {
+        for value in numbers.iter().filter(|value| *value > start || self.positions[0].is_none()) {
             self.counts.new += 1;
             self.counts.repeated += u64::from(value <= replaced);
         }

@@ -7,7 +7,6 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
 use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use std::io::Write as _;
 
 /// What the texts of numbers, booleans, dates and times consist of.
 pub(super) const PLAIN: &[u8] = b"0123456789+-.:TZaeflrstu";
@@ -66,12 +65,22 @@ impl<'a> CellTexts<'a> {
             Self::LargeText(values) => text.extend_from_slice(values.value(row).as_bytes()),
             Self::Shown(fast, values) => {
                 if !fast.as_ref().is_some_and(|fast| fast.write(row, text)) {
-                    return write!(text, "{}", values.value(row)).is_ok();
+                    return values.value(row).write(&mut Utf8(text)).is_ok();
                 }
             }
             Self::Json(values) => values.encode(row, text),
         }
         true
+    }
+}
+
+/// `write!` into bytes would panic for a value without a text, such as an infinite date.
+struct Utf8<'a>(&'a mut Vec<u8>);
+
+impl std::fmt::Write for Utf8<'_> {
+    fn write_str(&mut self, text: &str) -> std::fmt::Result {
+        self.0.extend_from_slice(text.as_bytes());
+        Ok(())
     }
 }
 
@@ -199,6 +208,14 @@ mod tests {
             assert!(texts.write(row, &mut text));
             assert_eq!(String::from_utf8(text).unwrap(), expected.value(row).to_string(), "{}", column.data_type());
         }
+    }
+
+    #[test]
+    fn an_infinite_date_has_no_text() {
+        let column: ArrayRef = Arc::new(Date32Array::from(vec![i32::MAX]));
+        let field = Arc::new(Field::new("x", DataType::Date32, true));
+        let (shown, json) = (FormatOptions::new().with_display_error(false), EncoderOptions::default());
+        assert!(!CellTexts::new(&field, &column, &shown, &json).unwrap().write(0, &mut Vec::new()));
     }
 
     proptest! {

@@ -36,7 +36,7 @@ pub use drift::Drift;
 pub(crate) use drift::WARN_ABOUT_DRIFT;
 pub(crate) use json::value::JsonText;
 pub use read_before::ReadBefore;
-pub(crate) use read_before::{Read, Seen, content};
+pub(crate) use read_before::{Read, Seen, content, still_has};
 pub use sheet::{DetectedSheet, detect_sheet};
 pub use text::{converted, decompressed};
 pub(crate) use typed::{footers, open_arrow, open_table, read_stream, stream_schema};

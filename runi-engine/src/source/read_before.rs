@@ -8,6 +8,7 @@ use crate::{digest, lock};
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -48,11 +49,19 @@ pub struct ReadBefore {
     root: PathBuf,
     /// The files that seemed to be newer than the run that has read them, but still have the same content.
     confirmed: Mutex<BTreeSet<String>>,
+    /// The files of a batch that the run replaces, as long as it is unknown whether they still have its rows.
+    replaced: Mutex<BTreeMap<String, Seen>>,
 }
 
 impl ReadBefore {
-    pub(crate) fn new(read: Read, privacy: SourcePrivacy, root: &Path) -> Self {
-        Self { read, privacy, root: root.to_owned(), confirmed: Mutex::default() }
+    pub(crate) fn new(read: Read, replaced: BTreeMap<String, Seen>, privacy: SourcePrivacy, root: &Path) -> Self {
+        Self { read, privacy, root: root.to_owned(), confirmed: Mutex::default(), replaced: Mutex::new(replaced) }
+    }
+
+    /// Whether a file of the replaced batch lacks rows that it had then.
+    pub(crate) fn has_lost_rows(&self, name: &str) -> bool {
+        // A hidden name changes with the content.
+        !name.starts_with("blake3:") && matches!(lock(&self.replaced).get(name), Some(Seen::File { .. }))
     }
 
     /// The newest version of a Delta table that a run has read, and when this run ended.
@@ -68,6 +77,12 @@ impl ReadBefore {
         // An erasure may have changed one of these files just now, so this comes after they are listed.
         let (rewrites, mut new) = (Rewrites::load(&self.root)?, Vec::new());
         for file in files {
+            let earlier = lock(&self.replaced).get(&*file.name).cloned();
+            if let Some(Seen::File { bytes, digest, .. }) = earlier
+                && still_has(&file, bytes, &digest, &rewrites)?
+            {
+                lock(&self.replaced).remove(&*file.name);
+            }
             if !self.has(source, &file, &rewrites)? {
                 new.push(file);
             }
@@ -121,10 +136,19 @@ fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
 }
 
+/// Whether a file has the rows that it had with this size and digest. It may have grown, or an erasure may have changed it.
+pub(crate) fn still_has(file: &DataFile, bytes: u64, digest: &str, rewrites: &Rewrites) -> Result<bool, EngineError> {
+    Ok(start_of(file, bytes)? == digest || rewrites.history(&content(file)?).any(|content| content == digest))
+}
+
 /// The digest of a file.
 pub(crate) fn content(file: &DataFile) -> Result<String, EngineError> {
+    start_of(file, u64::MAX)
+}
+
+fn start_of(file: &DataFile, bytes: u64) -> Result<String, EngineError> {
     let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file.open()?.reader()).map_err(EngineError::io("read", &*file.name))?;
+    hasher.update_reader(file.open()?.reader().take(bytes)).map_err(EngineError::io("read", &*file.name))?;
     Ok(digest(hasher.finalize()))
 }
 

@@ -158,7 +158,8 @@ impl Load {
             // The table may be a copy of another one, whose loads had the same numbers.
             last = number(session, &format!("select max({LOAD}) from {name}"))?.unwrap_or(0).max(0);
         }
-        let number = last.saturating_add(1);
+        // Somebody may swap two tables. Then a load must not find the rows of another one under its number.
+        let number = last.max(state.greatest_number(session)?).saturating_add(1);
         self.changes.spelled(address.system, Some(target)).make(session, name, target, rows, number)?;
         let logged = Logged { number, rows: i64::try_from(self.rows).unwrap_or(i64::MAX), identity: found.identity.clone() };
         state.log(session, &found.series, &self.id, &self.run, &logged)?;

@@ -126,6 +126,11 @@ impl State {
         Ok(number(session, &format!("select max(number) from {} where target = {}", self.loads, self.target))?.unwrap_or(0))
     }
 
+    /// The greatest number that a load of any table has, or 0.
+    pub(super) fn greatest_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+        Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
+    }
+
     pub(super) fn last_of(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Logged>> {
         let query =
             format!("select number, row_count, inputs, scenario from {} order by number desc limit 1", self.rows(&self.loads, series));

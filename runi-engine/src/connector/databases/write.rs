@@ -4,7 +4,7 @@ use super::Shared;
 use super::changes::Changes;
 use super::claim::Claim;
 use super::load::{Load, Table};
-use super::session::{Access, LOAD};
+use super::session::{Access, LOAD, has_row};
 use super::site::{Address, Site};
 use super::transaction::Transaction;
 use crate::connector::{Sink, staged};
@@ -47,10 +47,15 @@ pub(super) fn open(spec: &SinkSpec<'_>, shared: &Arc<Shared>) -> Result<Box<dyn 
     let site = shared.writable(&address)?;
     let claim = Claim::take(shared, &site, &address)?;
     if let Some(site) = shared.existing(&address)? {
-        let target = shared.connect_until(&site, Access::Read, &spec.interrupt)?.describe(&address.table);
-        if let Some(target) = target.map_err(failed(spec.name, &address))? {
+        let mut session = shared.connect_until(&site, Access::Read, &spec.interrupt)?;
+        let name = session.name(&address.table);
+        if let Some(target) = session.describe(&address.table).map_err(failed(spec.name, &address))? {
             changes.spelled(address.system, Some(&target)).check(&target).map_err(failed(spec.name, &address))?;
-            spec.check_new_columns(|name| target.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name)))?;
+            if let Err(error) = spec.check_new_columns(|name| target.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name)))
+                && has_row(&mut *session, &name).map_err(failed(spec.name, &address))?
+            {
+                return Err(error);
+            }
         }
     }
     let (writer, directory, file) = staged::create(spec, &shared.root)?;

@@ -46,7 +46,7 @@ pub(super) fn compare(staged: &[StagedColumn], target: Option<&Relation>) -> Res
 pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), String> {
     for TableColumn { name, .. } in target.columns.iter().filter(|column| column.base == "timestamp" && !column.is_array) {
         if let Ok(DataType::Timestamp(_, Some(zone))) = schema.field_with_name(name).map(Field::data_type)
-            && !["UTC", "+00:00"].contains(&&**zone)
+            && !["UTC", "Etc/UTC", "+00:00"].contains(&&**zone)
         {
             return Err(format!(
                 "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them in UTC or without a zone, or change \

@@ -37,7 +37,11 @@ pub(super) fn open(spec: &SinkSpec<'_>, connection: &str, table: Table, database
     let columns = spec.schema.fields().iter().map(|field| StagedColumn::new(field)).collect::<Result<Vec<_>, _>>().map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
     if let Some(target) = &target {
-        spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))?;
+        if let Err(error) = spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
+            && !claim.session.query(format!("select 1 from {table} limit 1"), &[])?.is_empty()
+        {
+            return Err(error);
+        }
         columns::check_zones(&spec.schema, target).map_err(refused)?;
     }
 

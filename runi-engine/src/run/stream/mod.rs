@@ -205,19 +205,18 @@ impl<'p> Stream<'p> {
 impl<'p> Open<'p> {
     /// Asks the outputs where the stream stands, and reads the held records again.
     fn new(pipeline: &'p Pipeline, options: &RunOptions, follows: bool) -> Result<Self, EngineError> {
-        match Self::after_gap(pipeline, options, follows, None) {
-            Err(EngineError::RecordsGone { what, .. }) if options.stream.accepts_gaps => {
-                Self::after_gap(pipeline, options, follows, Some(what))
-            }
+        match Self::start(pipeline, options, follows, true) {
+            Err(EngineError::RecordsGone { .. }) if options.stream.accepts_gaps => Self::start(pipeline, options, follows, false),
             open => open,
         }
     }
 
-    /// `gap` says why the last batch cannot be repeated. The outputs that have it then keep it, and the others go on without it.
-    fn after_gap(pipeline: &'p Pipeline, options: &RunOptions, follows: bool, mut gap: Option<String>) -> Result<Self, EngineError> {
+    /// Without `repeats`, the outputs that have the last batch keep it, and the others go on without it.
+    fn start(pipeline: &'p Pipeline, options: &RunOptions, follows: bool, repeats: bool) -> Result<Self, EngineError> {
         let stream = pipeline.stream.as_ref().ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
         recover(pipeline, options)?;
-        let (mut outputs, committed) = Outputs::find(pipeline, options, gap.is_some())?;
+        let (mut outputs, committed) = Outputs::find(pipeline, options, repeats)?;
+        let mut gap = outputs.gap(pipeline);
         if !follows {
             // As with other scenarios, a restore can go back to each run.
             outputs.recent.clear();

@@ -10,7 +10,7 @@ use crate::error::EngineError;
 use crate::quarantine::default_sink;
 use crate::record::RunLog;
 use crate::run::context::RunContext;
-use crate::run::position::{Position, agree, stored};
+use crate::run::position::{Position, agree, gap, stored};
 use crate::run::{RunOptions, series};
 use crate::sink::{Compaction, ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
@@ -102,7 +102,7 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
         let Some(place) = place else { continue };
         // The outputs may have been deleted since.
         let earlier = Pipeline { slug: record.slug, ..pipeline.clone() };
-        if !Outputs::find(&earlier, options, false).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
+        if !Outputs::find(&earlier, options, true).is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead) {
             let why = format!("the scenario `{}` has already added rows from the same source to `{place}`", record.scenario);
             return Err(EngineError::StateNotKept { slug: pipeline.slug.clone(), why });
         }
@@ -111,8 +111,8 @@ pub(super) fn check_not_renamed(pipeline: &Pipeline, options: &RunOptions) -> Re
 }
 
 impl Outputs {
-    /// Finds the newest state that all outputs have reached. With `leaves_gap`, it is enough that one has.
-    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions, leaves_gap: bool) -> Result<(Self, State), EngineError> {
+    /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can repeat one that only some of them have.
+    pub(super) fn find(pipeline: &Pipeline, options: &RunOptions, repeats: bool) -> Result<(Self, State), EngineError> {
         let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes()).to_hex().chars().take(12).collect();
         // If no output can keep the position, the workspace does.
         let needs_own = !pipeline.sinks.iter().any(|sink| has_position(sink) && sink.route != Route::Invalid);
@@ -139,7 +139,7 @@ impl Outputs {
             tables.push((sink, position));
         }
         let recent = tables.first().map(|(_, position)| recent(position, options.stream.upkeep_batches)).unwrap_or_default();
-        let (id, found) = match agree(&mut tables, true, leaves_gap) {
+        let (id, found) = match agree(&mut tables, repeats, options.stream.accepts_gaps && pipeline.followed_table().is_none()) {
             // A snapshot gives all followers the same rows, also one that is new or restored.
             Err(_) if pipeline.followed_table().is_some() => {
                 tables.sort_by_key(|(_, position)| Reverse(position.stream.as_ref().map(|(_, after)| after.batches)));
@@ -155,6 +155,11 @@ impl Outputs {
             .into_iter()
             .find_map(|(_, position)| position.stream.map(|(before, after)| if position.id == id { after } else { before }));
         Ok((Self { id, found, is_ahead, attempts, recent, mark, positions, compactions: BTreeMap::new() }, states.unwrap_or_default()))
+    }
+
+    /// See [`gap`].
+    pub(super) fn gap(&self, pipeline: &Pipeline) -> Option<String> {
+        gap(pipeline, &self.found)
     }
 
     /// Whether earlier runs have read something.

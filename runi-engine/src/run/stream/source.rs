@@ -11,8 +11,8 @@ use crate::digest;
 use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
 use crate::rows::Rows;
-use crate::run::RunOptions;
-use crate::source::{Decoded, InputFile, content};
+use crate::run::{Rewrites, RunOptions};
+use crate::source::{Decoded, InputFile, content, still_has};
 use runi_model::contract::OnFail;
 use runi_model::ir::{EventTime, NodeId, Pipeline, StreamSource, StreamWindow, WindowKind};
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
@@ -95,7 +95,7 @@ impl Source {
         let old = replaced.sources.iter().find(|old| old.name == self.state.name && old.path == self.state.path);
         let (Some(old), mut unread) = (old, BTreeSet::new()) else { return Ok(()) };
         for (file, seen) in self.unread.iter().filter_map(|file| Some((file, old.files.get(&*file.name)?))) {
-            if content(file)? != seen.digest {
+            if !still_has(file, seen.bytes, &seen.digest, &Rewrites::load(&self.input.root)?)? {
                 return Err(self.input.gone(format!("`{}` has changed, but only some of the outputs have its earlier rows", file.name)));
             }
             unread.insert(&*file.name);
@@ -403,6 +403,8 @@ impl Source {
     }
 }
 
+/// These times are rounded up to seconds. `None` during this second, because another change would get the same time.
 fn changed(file: &DataFile) -> Option<i64> {
-    i64::try_from(file.changed_at()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()
+    let changed = i64::try_from(file.changed_at()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()?;
+    (!(0..=1_000_000).contains(&changed.saturating_sub(Now::new().0))).then_some(changed)
 }

@@ -36,7 +36,7 @@ family! {
     /// the shared step that it uses, another scenario now writes a file that one of its sources reads, an environment replaces an
     /// argument of a sink, a plugin has other code, or a `natural join` uses a new field of a contract. A removed environment is
     /// reported too, because runs in it stop. So are other connections, stores and secrets of an environment, other limits of a plugin,
-    /// other roles, approvals, isolation, quotas, budgets and secrets of a herd, and other `[keys]`, `[policy]` and `[sigstore]`.
+    /// other roles, approvals, isolation, quotas, budgets and secrets of a herd, and other trusted keys or another policy for artifacts.
     /// The change that caused this may be compatible by itself, so a person has to look at both.
     P004 "context-changed": Review, Compatible, "a scenario runs differently because of a change elsewhere",
         other_tools: "SQLMesh compares the rendered query, and so notices other definitions of macros.";
