@@ -106,6 +106,11 @@ impl CommandError {
         self.code = Some(code.to_owned());
         self.hint(format!("run `runi explain {code}` for details"))
     }
+
+    /// As [`Self::explained`], if there is a code.
+    pub(crate) fn explained_if(self, code: Option<&str>) -> Self {
+        if let Some(code) = code { self.explained(code) } else { self }
+    }
 }
 
 impl From<Blame> for Exit {
@@ -146,11 +151,7 @@ impl From<ArtifactError> for CommandError {
                 Exit::Environment
             }
         };
-        let unexplained = Self::new(exit, error.to_string());
-        match error.code() {
-            Some(code) => unexplained.explained(code.id),
-            None => unexplained,
-        }
+        Self::new(exit, error.to_string()).explained_if(error.code().map(|code| code.id))
     }
 }
 

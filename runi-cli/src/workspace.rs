@@ -7,7 +7,7 @@ use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use runi_engine::connector::{Connectors, Databases, Login, OwnPlace, Plugins, Postgres, StoreSettings, configure_stores};
-use runi_engine::run::{GivenSecret, SecretOrigin, SecretOrigins};
+use runi_engine::run::{GivenSecret, RunOptions, SecretOrigin, SecretOrigins};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace};
 use runi_model::diagnostic::{Diagnostic, Severity, render};
@@ -122,6 +122,11 @@ fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
         SecretSource::File(path) => SecretOrigin::File(path.into()),
         SecretSource::Generate => SecretOrigin::Generated,
     })
+}
+
+/// The default options of a run in `root`, with the workspace's connectors.
+pub(crate) fn run_options(workspace: &Workspace, root: &Path) -> RunOptions {
+    RunOptions { connectors: connectors(workspace, root), ..RunOptions::new(root) }
 }
 
 /// The connectors for the places that the workspace's environment names.

@@ -34,7 +34,7 @@ impl Decision {
 }
 
 /// A place in a plan that a change affects.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub struct Hit {
     pub scenario: String,
     /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is outside of it.

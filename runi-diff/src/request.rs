@@ -85,18 +85,12 @@ impl Pair {
     fn of_sides(base: Side, head: Side) -> Result<Self, RequestError> {
         let changed = differing_files(&base, &head)?;
         let skipped = head.tree.problems();
-        let repository_files = [RepositoryFiles::None, RepositoryFiles::None];
-        Ok(Self {
-            base,
-            head,
-            changed,
-            owners: CodeOwners::default(),
-            repository: None,
-            base_commit: None,
-            skipped,
-            repository_files,
-            environment: None,
-        })
+        Ok(Self::new(base, head, changed, skipped))
+    }
+
+    fn new(base: Side, head: Side, changed: [Vec<String>; 2], skipped: Vec<Diagnostic>) -> Self {
+        let (owners, repository_files) = (CodeOwners::default(), [RepositoryFiles::None, RepositoryFiles::None]);
+        Self { base, head, changed, owners, repository: None, base_commit: None, skipped, repository_files, environment: None }
     }
 
     /// Compares only this environment.
@@ -250,17 +244,7 @@ fn open_pair(repository: Repository, base: Option<UnreadSide>, head: UnreadSide)
         }
     };
     let repository_files = [base_files, head_files];
-    Ok(Pair {
-        base,
-        head,
-        changed,
-        owners: CodeOwners::default(),
-        repository: Some(repository),
-        base_commit,
-        skipped,
-        repository_files,
-        environment: None,
-    })
+    Ok(Pair { repository: Some(repository), base_commit, repository_files, ..Pair::new(base, head, changed, skipped) })
 }
 
 fn open_side(repository: &Repository, UnreadSide { side, info }: UnreadSide) -> Result<(Side, RepositoryFiles), RequestError> {

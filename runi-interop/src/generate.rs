@@ -79,7 +79,6 @@ pub fn generate(new: &Contract, old: Option<&str>, earlier: &[Earlier]) -> Resul
     let mut all = file.contracts;
     let Some(place) = all.iter().position(|contract| contract.name == new.name) else {
         // The file contains only other contracts; this one is appended.
-        all.push(new.clone());
         let mut text = fmt::format(old, FileKind::Contract);
         text.push('\n');
         text.push_str(&write::contract(new)?);

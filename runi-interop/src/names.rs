@@ -8,23 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 #[must_use]
 pub fn contract_name(foreign: &str) -> String {
     let last = foreign.rsplit(['.', '/']).next().unwrap_or(foreign);
-    let mut name = String::with_capacity(last.len());
-    let mut upper = true;
-    for c in last.chars() {
-        match c {
-            c if c.is_alphanumeric() && upper => {
-                name.extend(c.to_uppercase());
-                upper = false;
-            }
-            c if c.is_alphanumeric() => name.push(c),
-            _ => upper = true,
-        }
-    }
+    let name: String = last.split(|c: char| !c.is_alphanumeric()).map(capitalized).collect();
     match name.chars().next() {
         Some(c) if c.is_alphabetic() => name,
         Some(_) => format!("T{name}"),
         None => "Contract".to_owned(),
     }
+}
+
+/// A word with its first letter in upper case.
+pub(crate) fn capitalized(word: &str) -> String {
+    let mut letters = word.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
 /// The names of the contracts for all tables of a database. If tables of several schemas have the same name, their contracts begin with the

@@ -36,48 +36,28 @@ fn whole(pattern: &str) -> Option<&str> {
 
 /// Whether the parentheses in `inner` are balanced, so that the ones around it belong together.
 fn is_one_group(inner: &str) -> bool {
-    let mut depth = 0_i64;
-    for (c, special) in characters(inner) {
-        match c {
-            '(' if special => depth += 1,
-            ')' if special => depth -= 1,
-            _ => {}
-        }
-        if depth < 0 {
-            return false;
-        }
-    }
-    depth == 0
+    special_characters(inner).try_fold(0, |_, (_, depth)| (depth >= 0).then_some(depth)) == Some(0)
 }
 
 fn has_bare_alternative(body: &str) -> bool {
-    let mut depth = 0_i64;
-    characters(body).any(|(c, special)| {
+    special_characters(body).any(|(c, depth)| c == '|' && depth == 0)
+}
+
+/// The characters that are neither escaped nor in a character class, each with the number of groups that are open after it.
+fn special_characters(pattern: &str) -> impl Iterator<Item = (char, i64)> {
+    let (mut escaped, mut class, mut depth) = (false, false, 0);
+    pattern.chars().filter_map(move |c| {
+        let special = !escaped && !class;
         match c {
+            _ if escaped => escaped = false,
+            '\\' => escaped = true,
+            '[' => class = true,
+            ']' => class = false,
             '(' if special => depth += 1,
             ')' if special => depth -= 1,
             _ => {}
         }
-        special && c == '|' && depth == 0
-    })
-}
-
-/// The characters of a pattern, and whether each can have a special meaning: it is neither escaped nor in a character class.
-fn characters(pattern: &str) -> impl Iterator<Item = (char, bool)> {
-    let (mut escaped, mut class) = (false, false);
-    pattern.chars().map(move |c| {
-        let special = !escaped && !class;
-        if escaped {
-            escaped = false;
-        } else {
-            match c {
-                '\\' => escaped = true,
-                '[' => class = true,
-                ']' => class = false,
-                _ => {}
-            }
-        }
-        (c, special)
+        special.then_some((c, depth))
     })
 }
 

@@ -1,5 +1,6 @@
 //! Converts names, types and descriptions to contract syntax.
 
+use crate::names::capitalized;
 use runi_lang::syntax::text::quote;
 pub(crate) use runi_lang::syntax::write::{prose, words as one_line};
 use runi_model::types::DataType;
@@ -53,17 +54,7 @@ pub(crate) fn contract_name(text: &str, camel: bool) -> String {
     }
     let words: Vec<&str> =
         text.split(|c: char| !c.is_ascii_alphanumeric() && (camel || c != '_')).filter(|word| !word.is_empty()).collect();
-    let name = if camel {
-        words
-            .iter()
-            .map(|word| {
-                let (head, tail) = word.split_at(1);
-                head.to_ascii_uppercase() + tail
-            })
-            .collect::<String>()
-    } else {
-        words.join("_")
-    };
+    let name = if camel { words.into_iter().map(capitalized).collect() } else { words.join("_") };
     match name.chars().next() {
         None => "Imported".to_owned(),
         Some(first) if first.is_ascii_digit() => format!("_{name}"),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 pub(crate) const BUG: &str = "this is a bug in Runi, and the log of the language server says where; please report it";
@@ -129,11 +129,8 @@ impl Server {
     /// Starts the whole checks that are due, and waits for an event or for the next such check.
     fn wait(&mut self, receiver: &Receiver<Event>) -> Option<Event> {
         let Some(due) = self.start_checks() else { return receiver.recv().ok() };
-        match receiver.recv_timeout(due.saturating_duration_since(Instant::now())) {
-            Ok(event) => Some(event),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Event::EndOfInput),
-        }
+        // The server has a sender of its own, so the only error is the timeout.
+        receiver.recv_timeout(due.saturating_duration_since(Instant::now())).ok()
     }
 
     fn write(&mut self, output: &mut impl Write) -> io::Result<()> {

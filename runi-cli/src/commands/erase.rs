@@ -147,12 +147,11 @@ fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeli
 
 /// The options of a command that reads outputs. If it `writes`, too, it first completes the publishes of killed runs.
 pub(super) fn options(workspace: &Workspace, pipelines: &[Pipeline], writes: bool, site: &Site<'_>) -> Result<RunOptions, CommandError> {
-    let mut options = RunOptions::new(workspace::root(site.global)?);
+    let mut options = workspace::run_options(workspace, &workspace::root(site.global)?);
     if let Some(job) = site.job {
         options.memory_limit = job.memory;
     }
     options.project.clone_from(&workspace.manifest().name);
-    options.connectors = workspace::connectors(workspace, &options.root);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
     options.interrupt = interrupt_flag();
     if writes {

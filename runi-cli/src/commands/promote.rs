@@ -9,7 +9,7 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::connector::OwnPlace;
 use runi_engine::record::RunLog;
-use runi_engine::run::{Promotion, RunOptions};
+use runi_engine::run::Promotion;
 use runi_engine::sink::sweep;
 use runi_lang::workspace::Workspace;
 use runi_model::graph::Graph;
@@ -55,9 +55,8 @@ pub(super) fn exec(args: &PromoteArgs, global: &Global, shell: &Shell) -> Result
     if !selected.is_ready() {
         return Ok(workspace::exit_of_errors(&selected.errors));
     }
-    let mut options = RunOptions::new(workspace::root(global)?);
+    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
-    options.connectors = workspace::connectors(&workspace, &options.root);
     options.interrupt = super::run::interrupt_flag();
     sweep(&options.root, &options.connectors)?;
     let records = RunLog::at(&options.root).read()?.records;

@@ -12,7 +12,6 @@ use clap::Args;
 use runi_api::json;
 use runi_api::v1::ListRunsRequest;
 use runi_engine::record::{LogContents, RunLog};
-use runi_engine::run::RunOptions;
 use runi_lang::workspace::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::{Interval, IntervalUnit, gaps};
@@ -149,9 +148,8 @@ fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandErro
         return Err(CommandError::problems("the workspace has errors, so its outputs are not known").hint("`runi check` shows them"));
     }
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
-    let mut options = RunOptions::new(workspace::root(global)?);
+    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
-    options.connectors = workspace::connectors(&workspace, &options.root);
     Schedule::new(&pipelines, &options).spans()
 }
 

@@ -9,7 +9,6 @@ use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
-use runi_engine::run::RunOptions;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
 use runi_model::ir::{Format, Pipeline, Route};
@@ -86,8 +85,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     };
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
     let Some(node) = pipeline.nodes.get(at) else { return Ok(Exit::Usage) };
-    let mut options = RunOptions::new(workspace::root(global)?);
-    options.connectors = workspace::connectors(&workspace, &options.root);
+    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.secrets = workspace::secrets(&workspace, std::iter::empty());
     let limit = (!args.all).then_some(args.limit as usize);
     // After a signal, the temporary file with the rows has to be removed.

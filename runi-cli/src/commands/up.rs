@@ -45,11 +45,7 @@ pub(crate) struct UpArgs {
 
 impl From<BarnError> for CommandError {
     fn from(error: BarnError) -> Self {
-        let unexplained = Self::environment(error.to_string());
-        match error.code() {
-            Some(code) => unexplained.explained(code),
-            None => unexplained,
-        }
+        Self::environment(error.to_string()).explained_if(error.code())
     }
 }
 

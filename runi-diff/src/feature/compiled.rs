@@ -6,6 +6,7 @@
 
 use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
+use super::new_columns::schema;
 use super::sql::{SqlContext, Views, relate};
 use super::{Comparison, column_order, new_columns, shorten};
 use crate::change::Item;
@@ -126,7 +127,7 @@ impl<'a> Pipelines<'a> {
     /// The effect of another order of columns on a `select`.
     fn effect_of_order(&self, new: &Node) -> Option<String> {
         let NodeKind::Query(query) = &new.kind else { return None };
-        column_order::effect(self.engine, self.new, query, |id| Some(&self.old.nodes.get(self.old_id(id)?.index())?.schema))
+        column_order::effect(self.engine, self.new, query, |id| schema(self.old, self.old_id(id)?))
     }
 
     fn node_changes(&self, old: &Node, new: &Node) -> Vec<String> {
@@ -136,11 +137,11 @@ impl<'a> Pipelines<'a> {
             let item = Item::scenario("");
             let mut cx = Comparison::new(self.engine, item, ["", ""]);
             cx.renamed.clone_from(&self.renamed);
-            let (before, after) = (NodeSchemas::new(self.old, old), NodeSchemas::new(self.new, new));
+            let ((before, old_views), (after, new_views)) = (visible_columns(self.old, old), visible_columns(self.new, new));
             let bindings = bindings(new);
             let context = BodyContext {
-                input: SqlContext { before: before.input, after: after.input, bindings: bindings.clone() },
-                views: [before.views, after.views],
+                input: SqlContext { before, after, bindings: bindings.clone() },
+                views: [old_views, new_views],
                 output: SqlContext { before: Some(old.schema.clone()), after: Some(new.schema.clone()), bindings },
             };
             body::compare(&mut cx, "", &old_body, &new_body, &context);
@@ -154,8 +155,7 @@ impl<'a> Pipelines<'a> {
         for (new, old) in self.new.sinks.iter().zip(earlier_sinks(self.old, self.new)) {
             let Some(old) = old else { continue };
             let mut changes = changed_fields(&own_sink(old, new), &own_sink(new, old));
-            let schema = |pipeline: &Pipeline, sink: &SinkNode| pipeline.nodes.get(sink.input.index()).map(|node| node.schema.clone());
-            let context = SqlContext { before: schema(self.old, old), after: schema(self.new, new), ..SqlContext::default() };
+            let context = self.context(old.input, new.input);
             let route = |sink: &'a SinkNode| if let Route::When(sql) = &sink.route { Some(sql.as_str()) } else { None };
             for (what, old_sql, new_sql) in [("the condition", route(old), route(new)), ("`delete`", old.mode.delete(), new.mode.delete())]
             {
@@ -196,9 +196,13 @@ impl<'a> Pipelines<'a> {
         (!changes.is_empty()).then(|| Difference { part: String::new(), uses: None, what: changes.join("; ") })
     }
 
+    /// The context of SQL that reads the rows of these nodes.
+    fn context(&self, old: NodeId, new: NodeId) -> SqlContext {
+        SqlContext { before: schema(self.old, old).cloned(), after: schema(self.new, new).cloned(), ..SqlContext::default() }
+    }
+
     fn is_same_check(&self, old: &CheckNode, new: &CheckNode) -> bool {
-        let schema = |pipeline: &Pipeline, id: NodeId| pipeline.nodes.get(id.index()).map(|node| node.schema.clone());
-        let context = SqlContext { before: schema(self.old, old.input), after: schema(self.new, new.input), ..SqlContext::default() };
+        let context = self.context(old.input, new.input);
         self.old_id(new.input) == Some(old.input) && relate(self.engine, &old.condition.sql, &new.condition.sql, &context) == Relation::Same
     }
 }
@@ -212,7 +216,7 @@ fn inputs(node: &Node) -> BTreeSet<NodeId> {
 }
 
 fn schemas<'p>(pipeline: &'p Pipeline, nodes: &BTreeSet<NodeId>) -> Vec<Option<&'p Schema>> {
-    nodes.iter().map(|id| pipeline.nodes.get(id.index()).map(|node| &node.schema)).collect()
+    nodes.iter().map(|id| schema(pipeline, *id)).collect()
 }
 
 fn bindings(node: &Node) -> Bindings {
@@ -223,23 +227,13 @@ fn bindings(node: &Node) -> Bindings {
     }
 }
 
-/// The columns that the SQL of a node can use.
-#[derive(Default)]
-struct NodeSchemas {
-    input: Option<Schema>,
-    views: Option<Views>,
-}
-
-impl NodeSchemas {
-    fn new(pipeline: &Pipeline, node: &Node) -> Self {
-        let schema = |id: &NodeId| pipeline.nodes.get(id.index()).map(|node| node.schema.clone());
-        match &node.kind {
-            NodeKind::Source(_) => Self::default(),
-            NodeKind::Rows(rows) => Self { input: schema(&rows.input), views: None },
-            NodeKind::Query(query) => {
-                let views = query.views.iter().map(|(name, id)| Some((name.clone(), schema(id)?)));
-                Self { input: None, views: views.collect() }
-            }
+/// The columns that the SQL of a node can use: those of its input, or those of its views.
+fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<Views>) {
+    match &node.kind {
+        NodeKind::Source(_) => (None, None),
+        NodeKind::Rows(rows) => (schema(pipeline, rows.input).cloned(), None),
+        NodeKind::Query(query) => {
+            (None, query.views.iter().map(|(name, id)| Some((name.clone(), schema(pipeline, *id)?.clone()))).collect())
         }
     }
 }

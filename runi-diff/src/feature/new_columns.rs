@@ -22,7 +22,7 @@ pub(super) fn effect(engine: &dyn SqlEngine, [old, new]: [(&Pipeline, &Node); 2]
     }
 }
 
-fn schema(pipeline: &Pipeline, id: NodeId) -> Option<&Schema> {
+pub(super) fn schema(pipeline: &Pipeline, id: NodeId) -> Option<&Schema> {
     pipeline.nodes.get(id.index()).map(|node| &node.schema)
 }
 

@@ -7,6 +7,7 @@ use super::sql::{SqlContext, Views};
 use super::{Comparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
 use runi_lang::ast::{Action, Scenario, Source, Spanned, StepBody, StepUse, Window};
+use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{
     V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019, W020,
 };
@@ -22,8 +23,8 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     super::accepts(cx, &old.accepted, &new.accepted);
     sources(cx, old, new);
     window(cx, old.window.as_ref(), new.window.as_ref());
-    interval(cx, old, new);
-    schedule(cx, old, new);
+    setting(cx, &W014, "interval", [&old.interval, &new.interval], |unit| unit.as_str().to_owned());
+    setting(cx, &W020, "schedule", [&old.schedule, &new.schedule], ToString::to_string);
     steps(cx, old, new);
     lost_state(cx, known);
     checks(cx, old, new);
@@ -145,21 +146,12 @@ fn lost_state(cx: &mut Comparison<'_>, first: usize) {
     }
 }
 
-fn interval(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
-    let unit = |scenario: &Scenario| scenario.interval.as_ref().map(|interval| interval.value.as_str());
-    if unit(old) != unit(new) {
-        let message = format!("the interval is now {}, was {}", code_or_unset(unit(new)), code_or_unset(unit(old)));
-        let range = |scenario: &Scenario| scenario.interval.as_ref().map(|interval| interval.range);
-        cx.report(&W014, "", message, range(old), range(new));
-    }
-}
-
-fn schedule(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
-    let text = |scenario: &Scenario| scenario.schedule.as_ref().map(|schedule| schedule.value.to_string());
-    if text(old) != text(new) {
-        let message = format!("the schedule is now {}, was {}", code_or_unset(text(new)), code_or_unset(text(old)));
-        let range = |scenario: &Scenario| scenario.schedule.as_ref().map(|schedule| schedule.range);
-        cx.report(&W020, "", message, range(old), range(new));
+/// Compares an optional setting by its text.
+fn setting<T>(cx: &mut Comparison<'_>, rule: &'static Rule, what: &str, values: [&Option<Spanned<T>>; 2], text: fn(&T) -> String) {
+    let [old, new] = values.map(|value| value.as_ref().map(|value| text(&value.value)));
+    if old != new {
+        let [before, after] = values.map(|value| value.as_ref().map(|value| value.range));
+        cx.report(rule, "", format!("the {what} is now {}, was {}", code_or_unset(new), code_or_unset(old)), before, after);
     }
 }
 

@@ -81,13 +81,11 @@ fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     // The tokens of an old assertion, with the new names of views.
     let renamed_form = |sql: &str| token_form(sql).split('\u{1f}').map(|token| cx.new_name(token)).collect::<Vec<_>>().join("\u{1f}");
     let mut added: Vec<&TitledSql> = new.iter().collect();
-    let mut unmatched = Vec::new();
-    for assertion in old {
+    let mut unmatched: Vec<&TitledSql> = old.iter().collect();
+    unmatched.retain(|assertion| {
         let form = renamed_form(&assertion.sql.text);
-        if take_first(&mut added, |other| token_form(&other.sql.text) == form).is_none() {
-            unmatched.push(assertion);
-        }
-    }
+        take_first(&mut added, |other| token_form(&other.sql.text) == form).is_none()
+    });
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());
     for assertion in unmatched {
         let (text, range) = (shorten(&assertion.sql.text), Some(assertion.sql.range));
@@ -123,12 +121,8 @@ fn alerts(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 /// Compares goldens. They are matched by their arguments, then by output, then by sink.
 fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
     let mut added: Vec<&Golden> = new.iter().collect();
-    let mut unmatched = Vec::new();
-    for golden in old {
-        if take_first(&mut added, |other| golden_mode::arguments(other) == golden_mode::arguments(golden)).is_none() {
-            unmatched.push(golden);
-        }
-    }
+    let mut unmatched: Vec<&Golden> = old.iter().collect();
+    unmatched.retain(|golden| take_first(&mut added, |other| golden_mode::arguments(other) == golden_mode::arguments(golden)).is_none());
     for golden in unmatched {
         let sink = golden.args.text("sink");
         let same_output = take_first(&mut added, |other| other.output.value == golden.output.value);

@@ -302,12 +302,9 @@ impl<'a> ImpactIndex<'a> {
             line: origin.line,
             stage: stage.to_owned(),
             column: column.to_owned(),
-            sink: None,
-            contract: None,
-            output: None,
-            influence: None,
             distance,
             package: plan.package.map(str::to_owned),
+            ..Hit::default()
         }
     }
 

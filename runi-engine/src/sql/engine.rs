@@ -14,7 +14,7 @@ use super::functions::registry::Functions;
 use super::parser::nesting::with_stack;
 use super::parser::text::SqlText;
 use super::planner::{View, optimize};
-use super::rewrite::memberships::Memberships;
+use super::rewrite::memberships::rewrite_memberships;
 use super::rewrite::small_groups::{leave_out, members};
 use super::types;
 use crate::error::EngineError;
@@ -23,7 +23,6 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
-use datafusion::optimizer::AnalyzerRule;
 use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
@@ -199,7 +198,7 @@ impl SqlEngine for DataFusionEngine {
     fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool> {
         let plan = self.plan(sql, views, bindings).ok()?;
         with_stack(|| {
-            let plan = optimize(Memberships.analyze(plan, &ConfigOptions::default()).ok()?, &self.functions).ok()?;
+            let plan = optimize(rewrite_memberships(plan).ok()?, &self.functions).ok()?;
             plan.exists(|operator| Ok(keys(operator)?.is_some())).ok()
         })
     }

@@ -20,6 +20,7 @@ mod check;
 mod engine;
 mod errors;
 mod execution;
+mod forward;
 mod functions;
 mod parser;
 mod planner;

@@ -6,7 +6,12 @@ use std::collections::HashSet;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
     let mut parser = Parser { format, text: text.strip_prefix('\u{feff}').unwrap_or(text), pos: 0, line: 1, nodes: 0 };
-    parser.document()
+    let node = parser.value(0)?;
+    parser.blanks();
+    if parser.peek().is_some() {
+        return Err(parser.invalid(format!("unexpected {} after the end of the document", parser.found())));
+    }
+    Ok(node)
 }
 
 struct Parser<'t> {
@@ -47,16 +52,6 @@ impl<'t> Parser<'t> {
         }
         self.pos += 1;
         Ok(())
-    }
-
-    fn document(&mut self) -> Result<Node, ImportError> {
-        let node = self.value(0)?;
-        self.blanks();
-        if self.pos < self.text.len() {
-            Err(self.invalid(format!("unexpected {} after the end of the document", self.found())))
-        } else {
-            Ok(node)
-        }
     }
 
     fn value(&mut self, depth: usize) -> Result<Node, ImportError> {

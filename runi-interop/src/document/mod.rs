@@ -43,17 +43,11 @@ pub(crate) enum NodeKind {
 }
 
 /// The entries of an object, in the order of the text.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Entries {
     items: Vec<(String, Node)>,
     /// Empty for small objects, where a linear search is fast enough.
     index: HashMap<String, usize>,
-}
-
-impl PartialEq for Entries {
-    fn eq(&self, other: &Self) -> bool {
-        self.items == other.items
-    }
 }
 
 impl Entries {

@@ -112,60 +112,49 @@ impl<'n> Object<'n> {
         self.entries.get(key).filter(|node| !node.is_null())
     }
 
+    /// The value of a key, as `convert` reads it. If it cannot, the value is reported as not being what `wanted` describes.
+    fn typed<T>(
+        &mut self,
+        reader: &mut DocumentReader,
+        key: &'static str,
+        wanted: &str,
+        convert: impl Fn(&'n Node) -> Option<T>,
+    ) -> Option<T> {
+        let node = self.node(key)?;
+        let value = convert(node);
+        if value.is_none() {
+            reader.wrong_type(&self.path(key), node, wanted);
+        }
+        value
+    }
+
     /// A string. Numbers and booleans are accepted too, since strings need no quotes in YAML.
     pub(crate) fn text(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<String> {
-        let node = self.node(key)?;
-        let text = node.scalar();
-        if text.is_none() {
-            reader.wrong_type(&self.path(key), node, "a string");
-        }
-        text
+        self.typed(reader, key, "a string", Node::scalar)
     }
 
     pub(crate) fn flag(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<bool> {
-        let node = self.node(key)?;
-        match node.kind {
-            NodeKind::Bool(value) => Some(value),
-            _ => {
-                reader.wrong_type(&self.path(key), node, "`true` or `false`");
-                None
-            }
-        }
+        self.typed(reader, key, "`true` or `false`", |node| if let NodeKind::Bool(value) = node.kind { Some(value) } else { None })
     }
 
     /// A number as it is written. With `dates`, a string is accepted too.
     pub(crate) fn bound(&mut self, reader: &mut DocumentReader, key: &'static str, dates: bool) -> Option<String> {
-        let node = self.node(key)?;
-        match &node.kind {
+        self.typed(reader, key, if dates { "a date or a time in quotes" } else { "a number" }, |node| match &node.kind {
             NodeKind::Number(text) => Some(text.clone()),
             NodeKind::Text(text) if dates => Some(text.clone()),
-            _ => {
-                reader.wrong_type(&self.path(key), node, if dates { "a date or a time in quotes" } else { "a number" });
-                None
-            }
-        }
+            _ => None,
+        })
     }
 
     pub(crate) fn count(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<u64> {
-        let node = self.node(key)?;
-        let count = node.count();
-        if count.is_none() {
-            reader.wrong_type(&self.path(key), node, "a non-negative integer");
-        }
-        count
+        self.typed(reader, key, "a non-negative integer", Node::count)
     }
 
     /// The items of a list, each with its path.
     pub(crate) fn list(&mut self, reader: &mut DocumentReader, key: &'static str) -> Vec<(String, &'n Node)> {
-        let Some(node) = self.node(key) else { return Vec::new() };
+        let Some(items) = self.typed(reader, key, "a list", Node::list) else { return Vec::new() };
         let path = self.path(key);
-        match node.list() {
-            Some(items) => items.iter().enumerate().map(|(i, item)| (format!("{path}[{i}]"), item)).collect(),
-            None => {
-                reader.wrong_type(&path, node, "a list");
-                Vec::new()
-            }
-        }
+        items.iter().enumerate().map(|(i, item)| (format!("{path}[{i}]"), item)).collect()
     }
 
     pub(crate) fn object(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<Object<'n>> {

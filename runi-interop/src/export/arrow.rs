@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, IntervalUnit,
 use runi_engine::sql::types::to_arrow;
 use runi_model::contract::Contract;
 use serde_json::{Value, json};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Writes the schema in the JSON format that Arrow's implementations exchange in their integration tests.
 pub(super) fn export(contract: &Contract) -> ExportedText {
@@ -64,9 +64,7 @@ fn metadata_text(key: &str, value: &Value) -> String {
 }
 
 fn metadata_json(metadata: &HashMap<String, String>) -> Value {
-    let mut entries: Vec<(&String, &String)> = metadata.iter().collect();
-    entries.sort();
-    Value::Array(entries.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect())
+    BTreeMap::from_iter(metadata).into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect()
 }
 
 fn field_json(field: &ArrowField) -> Value {

@@ -16,6 +16,7 @@ use runi_engine::{int96, json};
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read as _, Seek as _};
 use std::path::Path;
@@ -73,9 +74,7 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
             losses.push(Loss::new(field.name(), format!("the type `{}` is not supported; the field is left out", field.data_type())));
         }
     }
-    let mut metadata: Vec<(&String, &String)> = schema.metadata().iter().collect();
-    metadata.sort();
-    for (key, text) in metadata {
+    for (key, text) in BTreeMap::from_iter(schema.metadata()) {
         match key.strip_prefix("runi:") {
             Some("name") => contract.name.clone_from(text),
             Some(part)
@@ -94,9 +93,7 @@ fn parse_metadata(key: &str, text: &str) -> Option<Value> {
 fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
     let mut out = field_without_metadata(field, losses);
     let at = field.name();
-    let mut metadata: Vec<(&String, &String)> = field.metadata().iter().collect();
-    metadata.sort();
-    for (key, text) in metadata {
+    for (key, text) in BTreeMap::from_iter(field.metadata()) {
         match key.strip_prefix("runi:") {
             Some("type") => {
                 match runi_lang::lower::parse_type(text).filter(|ty| supported_type(from_arrow(&to_arrow(ty))) == Some(out.ty.clone())) {
@@ -117,13 +114,10 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
 
 pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
     let at = field.name();
-    let ty = match supported_type(from_arrow(field.data_type())) {
-        Some(ty) => ty,
-        None => {
-            losses.push(Loss::new(at, format!("the type `{}` is not supported; it is read as `string`", field.data_type())));
-            DataType::String
-        }
-    };
+    let ty = supported_type(from_arrow(field.data_type())).unwrap_or_else(|| {
+        losses.push(Loss::new(at, format!("the type `{}` is not supported; it is read as `string`", field.data_type())));
+        DataType::String
+    });
     match field.data_type() {
         ArrowType::FixedSizeBinary(size) => losses.push(Loss::new(at, format!("the fixed size of {size} bytes is dropped"))),
         ArrowType::FixedSizeList(_, size) => losses.push(Loss::new(at, format!("the fixed size of {size} items is dropped"))),

@@ -8,7 +8,7 @@ use runi_model::types::DataType;
 use std::fmt;
 
 /// A step of a scenario: an inline step with a body, or a use of a reusable step.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StepUse {
     /// `name=`, without `@version`.
     pub name: Spanned<String>,

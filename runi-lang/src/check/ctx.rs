@@ -138,17 +138,10 @@ impl<'a> Ctx<'a> {
 
     /// Types an expression and reports its errors.
     pub(crate) fn expr(&self, sql: &Sql, input: &Schema, bindings: &Bindings) -> Option<TypedExpr> {
-        match self.engine.expr(&sql.text, input, bindings) {
-            Ok(typed) => {
-                self.impossible_comparisons(sql, &typed.impossible_comparisons);
-                super::interval::check_zones(self, sql, input.columns.iter(), bindings);
-                Some(typed)
-            }
-            Err(errors) => {
-                self.sql_errors(sql, &errors, &|_| false);
-                None
-            }
-        }
+        let typed = self.engine.expr(&sql.text, input, bindings).inspect_err(|errors| self.sql_errors(sql, errors, &|_| false)).ok()?;
+        self.impossible_comparisons(sql, &typed.impossible_comparisons);
+        super::interval::check_zones(self, sql, input.columns.iter(), bindings);
+        Some(typed)
     }
 
     /// Types a condition and reports its errors. `what` names the condition if it is not boolean, such as ``a `@then` ``.
@@ -171,17 +164,10 @@ impl<'a> Ctx<'a> {
         bindings: &Bindings,
         is_later_step: &dyn Fn(&str) -> bool,
     ) -> Option<TypedQuery> {
-        match self.engine.query(&sql.text, views, bindings) {
-            Ok(typed) => {
-                self.impossible_comparisons(sql, &typed.impossible_comparisons);
-                super::interval::check_zones(self, sql, views.iter().flat_map(|(_, view)| view.columns.iter()), bindings);
-                Some(typed)
-            }
-            Err(errors) => {
-                self.sql_errors(sql, &errors, is_later_step);
-                None
-            }
-        }
+        let typed = self.engine.query(&sql.text, views, bindings).inspect_err(|errors| self.sql_errors(sql, errors, is_later_step)).ok()?;
+        self.impossible_comparisons(sql, &typed.impossible_comparisons);
+        super::interval::check_zones(self, sql, views.iter().flat_map(|(_, view)| view.columns.iter()), bindings);
+        Some(typed)
     }
 
     /// Warns about comparisons that are never true, such as of an enum with a value that it does not have.

@@ -83,12 +83,8 @@ impl<'w> ScenarioChecker<'w, '_> {
         let muted = self.ctx.muted(&entry.key.path);
         let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
         let typed = type_select(&muted, &views, &def.body, sql, &bindings, on_fail, &|_| false);
-        let mut nodes = Vec::new();
-        for (view, (_, visible)) in passed.iter().zip(&views) {
-            if typed.views.contains(&view.name) {
-                nodes.push((view.name.clone(), self.project(view.node, &view.cols, visible)));
-            }
-        }
+        let read = passed.iter().zip(&views).filter(|(view, _)| typed.views.contains(&view.name));
+        let nodes = read.map(|(view, (_, visible))| (view.name.clone(), self.project(view.node, &view.cols, visible))).collect();
         Some(NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
             uses: Some(entry.key.display()),

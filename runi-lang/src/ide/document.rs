@@ -3,7 +3,7 @@
 use super::Analysis;
 use crate::ast::{FeatureFile, Scenario, StepUse};
 use crate::check::{StepEntry, definition_of};
-use crate::lower::{Model, read_model};
+use crate::lower::{Model, children, read_model};
 use crate::syntax::text::unquote;
 use crate::syntax::{self, FileKind, SyntaxKind, SyntaxNode, SyntaxToken};
 use crate::workspace::PipelineLookup;
@@ -61,10 +61,6 @@ impl Document<'_> {
 
 pub(super) fn tokens(node: &SyntaxNode) -> impl Iterator<Item = SyntaxToken> + use<> {
     node.descendants_with_tokens().filter_map(NodeOrToken::into_token)
-}
-
-pub(super) fn children(node: &SyntaxNode, kind: SyntaxKind) -> impl Iterator<Item = SyntaxNode> + use<> {
-    node.children().filter(move |child| child.kind() == kind)
 }
 
 /// The text of the first child of this kind, without quotes, and its range.

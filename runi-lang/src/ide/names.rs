@@ -1,9 +1,10 @@
 //! Finds the names in a file, and what each refers to.
 
-use super::document::{Document, Word, arguments, child_text, children, tag_name, words};
+use super::document::{Document, Word, arguments, child_text, tag_name, words};
 use super::scope::{Scope, Table};
 use crate::ast::{Action, ArgValue, ParamType, Scenario, SinkRoute, Spanned, Sql, StepBody, StepDef};
 use crate::check::{ColumnFacts, Lookup, StepKey, step_entry};
+use crate::lower::children;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{TextRange, TextSize};
 

@@ -1,8 +1,9 @@
 //! The items of a file and of the workspace, and the places with a preview or a test.
 
 use super::Analysis;
-use super::document::{child_text, children};
+use super::document::child_text;
 use crate::ast::Examples;
+use crate::lower::children;
 use crate::syntax::SyntaxKind;
 use crate::workspace::index::Space;
 use rowan::TextRange;

@@ -4,12 +4,13 @@
 //! else afterwards. Data keeps the old name, so the contracts get a `@renamed_from`.
 
 use super::Analysis;
-use super::document::{Document, Word, arguments, child_text, children, tag_name, tokens, words};
+use super::document::{Document, Word, arguments, child_text, tag_name, tokens, words};
 use super::names::{Symbol, is_value};
 use super::rename::Replacements;
 use super::scope::{Scope, Table};
 use crate::ast::{Args, Scenario};
 use crate::check::Lookup;
+use crate::lower::children;
 use crate::syntax::SyntaxKind;
 use crate::syntax::text::unquote;
 use rowan::{TextRange, TextSize};

@@ -189,24 +189,15 @@ impl Context<'_> {
 
     /// Parses a value such as a date, a version, a duration or a percentage.
     pub(super) fn parsed<T: FromStr<Err = &'static str>>(&mut self, value: &Spanned<ArgValue>, what: &str) -> Option<Spanned<T>> {
-        match value.value.as_str().parse() {
-            Ok(parsed) => Some(Spanned::new(parsed, value.range)),
-            Err(wanted) => {
-                self.invalid(&text(value), what, wanted);
-                None
-            }
-        }
+        let parsed = value.value.as_str().parse::<T>().inspect_err(|wanted| self.invalid(&text(value), what, wanted)).ok()?;
+        Some(Spanned::new(parsed, value.range))
     }
 
     /// A whole number that is not negative.
     pub(super) fn number<T: FromStr>(&mut self, value: &Spanned<ArgValue>, what: &str) -> Option<Spanned<T>> {
-        match value.value.as_str().parse() {
-            Ok(parsed) => Some(Spanned::new(parsed, value.range)),
-            Err(_) => {
-                self.invalid(&text(value), what, "write a whole number, 0 or greater");
-                None
-            }
-        }
+        let parsed = value.value.as_str().parse::<T>();
+        let number = parsed.inspect_err(|_| self.invalid(&text(value), what, "write a whole number, 0 or greater")).ok()?;
+        Some(Spanned::new(number, value.range))
     }
 
     /// `true` or `false`.

@@ -120,7 +120,7 @@ impl Seen {
     }
 }
 
-pub(super) fn children(node: &SyntaxNode, kind: SyntaxKind) -> impl Iterator<Item = SyntaxNode> + use<> {
+pub(crate) fn children(node: &SyntaxNode, kind: SyntaxKind) -> impl Iterator<Item = SyntaxNode> + use<> {
     node.children().filter(move |child| child.kind() == kind)
 }
 

@@ -20,6 +20,7 @@ mod types;
 use crate::ast::{ContractFile, FeatureFile, Spanned, Spans, StepDef};
 use crate::syntax::{FileKind, Parse, SyntaxKind, parse};
 use context::Context;
+pub(crate) use context::children;
 use runi_model::contract::Field;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::{duplicate_scenario, duplicate_step};
@@ -146,7 +147,7 @@ fn step_key(step: &StepDef) -> (&str, Option<u32>, Option<&str>) {
 pub fn contracts(path: &str, parse: &Parse) -> (ContractFile, Vec<Diagnostic>) {
     let mut cx = Context::new(path, parse);
     let mut file = ContractFile::default();
-    for item in context::children(&parse.syntax(), SyntaxKind::Contract) {
+    for item in children(&parse.syntax(), SyntaxKind::Contract) {
         let Some(Spanned { value: name, range }) = context::name(&item) else { continue };
         if cx.declare(&mut file.spans, name.clone(), range, "the contract") {
             file.contracts.push(contract::contract(&mut cx, &item, name, &mut file.spans));

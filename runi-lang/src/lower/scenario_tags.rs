@@ -5,7 +5,7 @@ use super::context::{Context, child, children, tokens};
 use super::contract::accept;
 use super::scenario::alias;
 use super::{legacy, sql, step};
-use crate::ast::{Alert, ArgValue, Args, Golden, Module, Quality, Sink, SinkRoute, Source, Spanned, StepBody, StepUse, Synthetic, Window};
+use crate::ast::{Alert, ArgValue, Args, Golden, Module, Quality, Sink, SinkRoute, Source, Spanned, StepUse, Synthetic, Window};
 use crate::syntax::SyntaxKind;
 use crate::syntax::tags::TagPlace;
 use crate::syntax::text::unquote;
@@ -158,21 +158,7 @@ pub(super) fn step_use(cx: &mut Context<'_>, tag: &TagNode) -> Option<StepUse> {
     let (name, version) = split_version(cx, &full);
     let (domain, from) = (args.named("domain").map(text), args.named("from").map(text));
     args.items.retain(|arg| arg.name.as_ref().is_some_and(|name| !matches!(name.value.as_str(), "name" | "domain" | "from")));
-    Some(StepUse {
-        name,
-        version,
-        domain,
-        from,
-        alias: alias(tag),
-        args,
-        body: StepBody::default(),
-        on_fail: None,
-        releases: Vec::new(),
-        min_group: None,
-        resources: None,
-        contract: None,
-        range: tag.range(),
-    })
+    Some(StepUse { name, version, domain, from, alias: alias(tag), args, range: tag.range(), ..StepUse::default() })
 }
 
 /// Splits `Name@2`.

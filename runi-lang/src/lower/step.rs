@@ -87,13 +87,8 @@ fn version(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Spanned<u32>> {
 
 /// The `2` of `X@2`.
 pub(super) fn version_number(cx: &mut Context<'_>, text: &str, range: TextRange) -> Option<Spanned<u32>> {
-    match text.parse() {
-        Ok(number) => Some(Spanned::new(number, range)),
-        Err(_) => {
-            cx.invalid(&Spanned::new(text.to_owned(), range), "step version", "write a whole number, such as `X@2`");
-            None
-        }
-    }
+    let report = |_| cx.invalid(&Spanned::new(text.to_owned(), range), "step version", "write a whole number, such as `X@2`");
+    text.parse().map(|number| Spanned::new(number, range)).map_err(report).ok()
 }
 
 fn params(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Param> {

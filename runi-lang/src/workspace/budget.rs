@@ -24,10 +24,7 @@ impl Budget {
                 _ => None,
             };
             let hundredths = number.filter(|number| number.is_finite() && *number >= 0.01).map(|number| (number * 100.0).round() as u64);
-            if hundredths.is_none() {
-                reader.wrong(value, key, "an amount of money for a month that is at least 0.01, such as `500`");
-            }
-            hundredths
+            reader.or_wrong(hundredths, value, key, "an amount of money for a month that is at least 0.01, such as `500`")
         };
         Self { warn: amount("warn"), stop: amount("stop") }
     }

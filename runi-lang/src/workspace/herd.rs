@@ -193,11 +193,7 @@ fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas)
             DeValue::Float(number) => number.as_str().to_owned(),
             _ => String::new(),
         };
-        let parsed = parse(&text);
-        if parsed.is_none() {
-            reader.wrong(value, key, wanted);
-        }
-        parsed
+        reader.or_wrong(parse(&text), value, key, wanted)
     };
     quotas.cpu_milli = amount("cpu", "cores, such as `2`, `0.5` or `\"500m\"`", parse_cpu);
     quotas.memory_bytes = amount("memory", "an amount of memory, such as `\"512MiB\"`", parse_bytes);
@@ -229,10 +225,7 @@ fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
     let Some(table) = reader.section(root, "approvals", &["required"]) else { return 0 };
     let Some(value) = table.get("required") else { return 0 };
     let required = value.get_ref().as_integer().and_then(|number| number.as_str().parse().ok()).filter(|number| *number <= MAX_APPROVALS);
-    if required.is_none() {
-        reader.wrong(value, "required", &format!("a whole number from 0 to {MAX_APPROVALS}"));
-    }
-    required.unwrap_or_default()
+    reader.or_wrong(required, value, "required", &format!("a whole number from 0 to {MAX_APPROVALS}")).unwrap_or_default()
 }
 
 /// `can` adds to `read`, and `only` names everything.

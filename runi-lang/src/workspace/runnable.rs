@@ -153,11 +153,8 @@ impl Workspace {
             }
             open.extend(self.dependencies(&path));
         }
-        for (path, file) in &self.files {
-            if file.herd().is_some_and(|herd| herds.contains(&herd.name)) {
-                used.insert(path.to_string());
-            }
-        }
+        let of_herds = self.files.iter().filter(|(_, file)| file.herd().is_some_and(|herd| herds.contains(&herd.name)));
+        used.extend(of_herds.map(|(path, _)| path.to_string()));
         used
     }
 }

@@ -59,6 +59,14 @@ impl<'p> Reader<'p> {
         self.problems.push(problems::wrong_value(self.place(value), what, wanted));
     }
 
+    /// Returns `found`. If there is nothing, reports that `value` is not `wanted`.
+    pub(super) fn or_wrong<T, V>(&mut self, found: Option<T>, value: &Spanned<V>, what: &str, wanted: &str) -> Option<T> {
+        if found.is_none() {
+            self.wrong(value, what, wanted);
+        }
+        found
+    }
+
     /// The table under `key`. It may be missing, but not have another type.
     pub(super) fn table<'t, 'i>(&mut self, parent: &'t DeTable<'i>, key: &str) -> Option<&'t DeTable<'i>> {
         let value = parent.get(key)?;
@@ -73,13 +81,7 @@ impl<'p> Reader<'p> {
     }
 
     pub(super) fn as_table<'t, 'i>(&mut self, value: &'t Value<'i>, what: &str) -> Option<&'t DeTable<'i>> {
-        match value.get_ref() {
-            DeValue::Table(table) => Some(table),
-            _ => {
-                self.wrong(value, what, "a table");
-                None
-            }
-        }
+        self.or_wrong(value.get_ref().as_table(), value, what, "a table")
     }
 
     /// The string under `key` with its span.
@@ -91,33 +93,24 @@ impl<'p> Reader<'p> {
     /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the value is not `wanted`.
     pub(super) fn parsed<T>(&mut self, parent: &DeTable<'_>, key: &str, wanted: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
         let text = self.string(parent, key)?;
-        let parsed = parse(text.get_ref());
-        if parsed.is_none() {
-            self.wrong(&text, key, wanted);
-        }
-        parsed
+        self.or_wrong(parse(text.get_ref()), &text, key, wanted)
     }
 
     pub(super) fn as_string(&mut self, value: &Value<'_>, what: &str) -> Option<String> {
-        match value.get_ref() {
-            DeValue::String(text) => Some(text.to_string()),
-            _ => {
-                self.wrong(value, what, "a string");
-                None
-            }
-        }
+        self.or_wrong(value.get_ref().as_str().map(str::to_owned), value, what, "a string")
     }
 
     /// `true` or `false` under `key`.
     pub(super) fn boolean(&mut self, parent: &DeTable<'_>, key: &str) -> Option<bool> {
         let value = parent.get(key)?;
-        match value.get_ref() {
-            DeValue::Boolean(flag) => Some(*flag),
-            _ => {
-                self.wrong(value, key, "`true` or `false`");
-                None
-            }
-        }
+        self.or_wrong(value.get_ref().as_bool(), value, key, "`true` or `false`")
+    }
+
+    /// The one of these levels that `value` names.
+    pub(super) fn level<T>(&mut self, value: &Value<'_>, what: &str, [deny, warn, allow]: [T; 3]) -> Option<T> {
+        let levels = [("deny", deny), ("warn", warn), ("allow", allow)];
+        let level = levels.into_iter().find_map(|(word, level)| (value.get_ref().as_str() == Some(word)).then_some(level));
+        self.or_wrong(level, value, what, "`\"deny\"`, `\"warn\"` or `\"allow\"`")
     }
 
     /// A list of strings under `key`, or one string.

@@ -4,7 +4,7 @@ use crate::error::ArtifactError;
 use runi_model::scalar::Date;
 use semver::Version;
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 #[derive(Debug, Default)]
@@ -149,14 +149,8 @@ impl Advisories {
         if advisory.withdrawn.is_some() {
             return;
         }
-        let mut packages: Vec<(String, String)> = advisory
-            .affected
-            .iter()
-            .filter_map(|affected| affected.package.as_ref())
-            .map(|package| (package.ecosystem.clone(), package.name.clone()))
-            .collect();
-        packages.sort();
-        packages.dedup();
+        let packages = advisory.affected.iter().filter_map(|affected| affected.package.as_ref());
+        let packages: BTreeSet<(String, String)> = packages.map(|package| (package.ecosystem.clone(), package.name.clone())).collect();
         for package in packages {
             self.by_package.entry(package).or_default().push(advisory.clone());
         }

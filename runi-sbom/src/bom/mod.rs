@@ -25,8 +25,9 @@ pub(crate) struct Inventory {
     pub dependencies: BTreeMap<String, BTreeSet<String>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub(crate) enum Kind {
+    #[default]
     Workspace,
     /// Runi itself.
     Engine,
@@ -40,7 +41,7 @@ pub(crate) enum Kind {
     Dataset,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Component {
     /// Unique in the inventory.
     pub id: String,
@@ -61,19 +62,7 @@ pub(crate) struct Component {
 
 impl Component {
     fn new(kind: Kind, id: String, name: impl Into<String>) -> Self {
-        Self {
-            id,
-            kind,
-            name: name.into(),
-            version: String::new(),
-            description: String::new(),
-            licence: String::new(),
-            sha256: String::new(),
-            owner: None,
-            classification: None,
-            sensitive: Vec::new(),
-            properties: Vec::new(),
-        }
+        Self { id, kind, name: name.into(), ..Self::default() }
     }
 
     /// The address of a crate in the form of `purl`, which vulnerability databases use.

@@ -11,7 +11,6 @@ use crate::topics;
 use crate::workspace;
 use clap::Args;
 use runi_engine::error::EngineError;
-use runi_engine::run::RunOptions;
 use runi_lang::check::validation;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{Format, Location, NodeKind};
@@ -93,8 +92,7 @@ pub(super) fn exec(args: &ContractValidateArgs, global: &Global, shell: &Shell) 
         csv.nulls.clone_from(&args.null);
     }
     let pipeline = validation(entry, location, data, &workspace.environment().name);
-    let mut options = RunOptions::new(workspace::root(global)?);
-    options.connectors = workspace::connectors(&workspace, &options.root);
+    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.recorded = false;
     let outcome = runi_engine::run::run(&pipeline, &options);
     match args.format {

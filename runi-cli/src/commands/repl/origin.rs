@@ -134,6 +134,6 @@ impl Host for Origin {
     }
 
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions {
-        RunOptions { connectors: workspace::connectors(workspace, root), ..RunOptions::new(root) }
+        workspace::run_options(workspace, root)
     }
 }

@@ -11,6 +11,7 @@ const CONTEXT: usize = 24;
 const ELLIPSIS: &str = "…";
 
 /// The shown text of a file.
+#[derive(Debug)]
 pub(super) struct Excerpt {
     name: String,
     text: String,

@@ -64,6 +64,7 @@ impl DiagnosticRenderer {
 }
 
 /// A diagnostic for miette, whose reports show one file each. Labels in other files become related reports.
+#[derive(Debug)]
 struct MietteReport {
     message: String,
     code: String,
@@ -142,12 +143,6 @@ pub(crate) fn path_and_line(place: &Place, source: &dyn Fn(&str) -> Option<Strin
     match (place.text_range(), source(&place.path)) {
         (Some(range), Some(text)) => format!("{}:{}", place.path, LineIndex::new(&text).position(range.start()).line),
         _ => place.path.clone(),
-    }
-}
-
-impl fmt::Debug for MietteReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
     }
 }
 

@@ -5,6 +5,7 @@
 //! - It counts the memory of collected values without their texts.
 
 use crate::batches::at_most;
+use crate::sql::forward::forward;
 use arrow::array::{ArrayRef, BooleanArray};
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::{Result, ScalarValue};
@@ -27,24 +28,16 @@ struct Collected {
 }
 
 impl AggregateUDFImpl for Collected {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(args)
+    forward! {
+        to self.inner;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn signature(&self) -> &Signature;
+        fn documentation(&self) -> Option<&Documentation>;
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn supports_null_handling_clause(&self) -> bool;
+        fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>>;
+        fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool;
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -59,20 +52,8 @@ impl AggregateUDFImpl for Collected {
         Ok(Some(self))
     }
 
-    fn supports_null_handling_clause(&self) -> bool {
-        self.inner.supports_null_handling_clause()
-    }
-
-    fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
-        self.inner.state_fields(args)
-    }
-
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         Ok(Box::new(Counted { inner: self.inner.accumulator(args)?, bytes: 0 }))
-    }
-
-    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        self.inner.groups_accumulator_supported(args)
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {

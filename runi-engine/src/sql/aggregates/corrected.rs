@@ -8,6 +8,7 @@
 use super::distinct_rows::DistinctRows;
 use super::moving_frames::Frame;
 use super::percentiles::Percentile;
+use crate::sql::forward::forward;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
@@ -123,88 +124,32 @@ impl AggregateUDFImpl for Corrected {
 
     // The rest is as in DataFusion.
 
-    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
-        self.inner.create_groups_accumulator(args)
-    }
-
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn schema_name(&self, params: &AggregateFunctionParams) -> Result<String> {
-        self.inner.schema_name(params)
-    }
-
-    fn human_display(&self, params: &AggregateFunctionParams) -> Result<String> {
-        self.inner.human_display(params)
-    }
-
-    fn window_function_schema_name(&self, params: &WindowFunctionParams) -> Result<String> {
-        self.inner.window_function_schema_name(params)
-    }
-
-    fn display_name(&self, params: &AggregateFunctionParams) -> Result<String> {
-        self.inner.display_name(params)
-    }
-
-    fn window_function_display_name(&self, params: &WindowFunctionParams) -> Result<String> {
-        self.inner.window_function_display_name(params)
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(args)
-    }
-
-    fn return_field(&self, args: &[FieldRef]) -> Result<FieldRef> {
-        self.inner.return_field(args)
-    }
-
-    fn is_nullable(&self) -> bool {
-        self.inner.is_nullable()
-    }
-
-    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        self.inner.order_sensitivity()
-    }
-
-    fn simplify(&self) -> Option<AggregateFunctionSimplification> {
-        self.inner.simplify()
-    }
-
-    fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.coerce_types(args)
-    }
-
-    fn is_descending(&self) -> Option<bool> {
-        self.inner.is_descending()
-    }
-
-    fn default_value(&self, ty: &ArrowType) -> Result<ScalarValue> {
-        self.inner.default_value(ty)
-    }
-
-    fn supports_null_handling_clause(&self) -> bool {
-        self.inner.supports_null_handling_clause()
-    }
-
-    fn supports_within_group_clause(&self) -> bool {
-        self.inner.supports_within_group_clause()
+    forward! {
+        to self.inner;
+        fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>>;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn schema_name(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn human_display(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn window_function_schema_name(&self, params: &WindowFunctionParams) -> Result<String>;
+        fn display_name(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn window_function_display_name(&self, params: &WindowFunctionParams) -> Result<String>;
+        fn signature(&self) -> &Signature;
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field(&self, args: &[FieldRef]) -> Result<FieldRef>;
+        fn is_nullable(&self) -> bool;
+        fn order_sensitivity(&self) -> AggregateOrderSensitivity;
+        fn simplify(&self) -> Option<AggregateFunctionSimplification>;
+        fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>>;
+        fn is_descending(&self) -> Option<bool>;
+        fn default_value(&self, ty: &ArrowType) -> Result<ScalarValue>;
+        fn supports_null_handling_clause(&self) -> bool;
+        fn supports_within_group_clause(&self) -> bool;
+        fn documentation(&self) -> Option<&Documentation>;
     }
 
     fn set_monotonicity(&self, ty: &ArrowType) -> SetMonotonicity {
         self.inner.inner().set_monotonicity(ty)
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
     }
 }
 

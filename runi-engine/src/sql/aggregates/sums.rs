@@ -5,6 +5,7 @@
 //! type. So an overflow does not depend on the order of the rows either.
 
 use super::interval_sum::IntervalSum;
+use crate::sql::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Decimal256Type, FieldRef, Int64Type, UInt64Type, i256};
@@ -112,29 +113,21 @@ struct Types {
     result: ArrowType,
 }
 
+impl Types {
+    fn widen(&self, values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
+        values.iter().map(|values| widen(values, &self.wide)).collect()
+    }
+}
+
 impl AggregateUDFImpl for Exact {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(args)
-    }
-
-    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        self.inner.order_sensitivity()
+    forward! {
+        to self.inner;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn signature(&self) -> &Signature;
+        fn documentation(&self) -> Option<&Documentation>;
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn order_sensitivity(&self) -> AggregateOrderSensitivity;
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -185,21 +178,13 @@ struct Wide {
     types: Types,
 }
 
-impl Wide {
-    fn widen(&self, values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-        values.iter().map(|values| widen(values, &self.types.wide)).collect()
-    }
-}
-
 impl Accumulator for Wide {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let values = self.widen(values)?;
-        self.inner.update_batch(&values)
+        self.inner.update_batch(&self.types.widen(values)?)
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let values = self.widen(values)?;
-        self.inner.retract_batch(&values)
+        self.inner.retract_batch(&self.types.widen(values)?)
     }
 
     fn supports_retract_batch(&self) -> bool {
@@ -228,16 +213,9 @@ struct WideGroups {
     types: Types,
 }
 
-impl WideGroups {
-    fn widen(&self, values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-        values.iter().map(|values| widen(values, &self.types.wide)).collect()
-    }
-}
-
 impl GroupsAccumulator for WideGroups {
     fn update_batch(&mut self, values: &[ArrayRef], groups: &[usize], filter: Option<&BooleanArray>, total: usize) -> Result<()> {
-        let values = self.widen(values)?;
-        self.inner.update_batch(&values, groups, filter, total)
+        self.inner.update_batch(&self.types.widen(values)?, groups, filter, total)
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef], groups: &[usize], total: usize) -> Result<()> {
@@ -253,7 +231,7 @@ impl GroupsAccumulator for WideGroups {
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        self.inner.convert_to_state(&self.widen(values)?, filter)
+        self.inner.convert_to_state(&self.types.widen(values)?, filter)
     }
 
     fn size(&self) -> usize {

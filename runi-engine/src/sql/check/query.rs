@@ -20,9 +20,10 @@ use crate::sql::parser::text::SqlText;
 use crate::sql::planner::{SqlContext, View, optimize, visit_expressions};
 use crate::sql::rewrite::coercion::coerce_plan;
 use crate::sql::rewrite::lifted::lift_subqueries;
-use crate::sql::rewrite::literals::{FoldLiterals, find_impossible_comparisons, find_invalid_casts, invalid_interval};
-use crate::sql::rewrite::memberships::{Memberships, left_membership};
+use crate::sql::rewrite::literals::{find_impossible_comparisons, find_invalid_casts, fold_plan_literals, invalid_interval};
+use crate::sql::rewrite::memberships::{left_membership, rewrite_memberships};
 use crate::sql::rewrite::outer_types::with_final_outer_types;
+use crate::sql::rewrite::plan_rule::PlanRule;
 use crate::sql::rewrite::set_operations::number_copies;
 use crate::sql::types::from_arrow;
 use datafusion::common::config::ConfigOptions;
@@ -30,7 +31,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, FetchType, LogicalPlan, SkipType};
-use datafusion::optimizer::{Analyzer, AnalyzerRule};
+use datafusion::optimizer::Analyzer;
 use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit, Visitor};
 use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_model::sql::{Certainty, ImpossibleComparison, Influence, SqlError, SqlErrorKind, TypedColumn, TypedQuery};
@@ -55,7 +56,7 @@ fn type_plan(engine: &DataFusionEngine, text: &SqlText<'_>, views: &[View]) -> R
 
 pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut analyzer = Analyzer::new();
-    analyzer.rules.push(Arc::new(FoldLiterals));
+    analyzer.rules.push(Arc::new(PlanRule { name: "fold_literals", rewrite: fold_plan_literals }));
     analyzer.execute_and_check(plan, &engine.options, |_, _| {})
 }
 
@@ -99,7 +100,7 @@ pub(crate) fn refuse_unplannable(
     known: KnownNames<'_>,
     functions: &Functions,
 ) -> Result<(), Vec<SqlError>> {
-    let analyzed = Memberships.analyze(plan, &ConfigOptions::default()).map_err(|error| convert(&error, text, known))?;
+    let analyzed = rewrite_memberships(plan).map_err(|error| convert(&error, text, known))?;
     let plan = optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
     if let Some(column) = selected_outer_column(&analyzed).map_err(|error| convert(&error, text, known))? {
         let message = format!("`{column}` is a column of the outer query, because the tables of the subquery have none with this name");

@@ -3,13 +3,12 @@
 //! Joins, sorts and aggregates return many batches that share the buffers of all their texts. The operators of DataFusion that collect or
 //! queue batches count these buffers once for each batch. They would soon reach the memory limit.
 
+use super::node_rule::Changed;
 use super::wrapped::{Change, Wrapped};
 use crate::compact::compact;
-use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::repartition::RepartitionExec;
@@ -21,33 +20,17 @@ use futures::StreamExt;
 use std::sync::Arc;
 
 /// Compacts the inputs of operators that collect or queue batches. It runs when the plan is complete.
-#[derive(Debug)]
-pub(crate) struct CompactInputs;
-
-impl PhysicalOptimizerRule for CompactInputs {
-    fn name(&self) -> &str {
-        "compact_inputs"
+pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+    let collects = is_join(&plan) || plan.is::<SortExec>() || plan.is::<SortPreservingMergeExec>() || plan.is::<RepartitionExec>();
+    if !collects {
+        return Ok(Transformed::no(plan));
     }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| {
-            let collects = is_join(&plan) || plan.is::<SortExec>() || plan.is::<SortPreservingMergeExec>() || plan.is::<RepartitionExec>();
-            if !collects {
-                return Ok(Transformed::no(plan));
-            }
-            let inputs = plan.children().into_iter().map(|input| {
-                let is_shared = input.exists(|plan| Ok(is_join(plan) || plan.is::<SortExec>() || plan.is::<AggregateExec>()))?;
-                Ok(if is_shared { Wrapped::wrap(Arc::clone(input), CompactInput) } else { Arc::clone(input) })
-            });
-            let inputs = inputs.collect::<Result<_>>()?;
-            Ok(Transformed::yes(replace_children_if_necessary(plan, inputs)?))
-        })?;
-        Ok(plan.data)
-    }
+    let inputs = plan.children().into_iter().map(|input| {
+        let is_shared = input.exists(|plan| Ok(is_join(plan) || plan.is::<SortExec>() || plan.is::<AggregateExec>()))?;
+        Ok(if is_shared { Wrapped::wrap(Arc::clone(input), CompactInput) } else { Arc::clone(input) })
+    });
+    let inputs = inputs.collect::<Result<_>>()?;
+    Ok(Transformed::yes(replace_children_if_necessary(plan, inputs)?))
 }
 
 fn is_join(plan: &Arc<dyn ExecutionPlan>) -> bool {

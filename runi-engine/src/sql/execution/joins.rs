@@ -1,20 +1,20 @@
 //! Joins that exceed the memory limit.
 //!
-//! * `HashJoinExec` cannot spill to disk, so [`SpillLargeJoins`] replaces it if its hash table will probably be too large.
+//! * `HashJoinExec` cannot spill to disk, so [`spill_large_joins`] replaces it if its hash table will probably be too large.
 //! * `NestedLoopJoinExec` loads its left input. If this input does not fit into memory, the join reads it again in parts. Its result is then
-//!   exact only for inner joins, and for unmatched rows of the left side if the right side has one partition. [`LoadUnmatched`] and
-//!   [`GuardLoops`] prepare large joins for that, and let the others fail instead of returning wrong rows.
+//!   exact only for inner joins, and for unmatched rows of the left side if the right side has one partition. [`load_unmatched`] and
+//!   [`guard_loops`] prepare large joins for that, and let the others fail instead of returning wrong rows.
 
-use super::compact_inputs::CompactInputs;
+use super::compact_inputs::compact_inputs;
 use super::lazy_columns::PushSafeProjections;
 use super::loaded_input::LoadedInput;
-use super::offsets::KeepSorts;
-use super::unsorted_input::HideConstants;
+use super::node_rule::{Changed, node_rule};
+use super::offsets::keep_sorts;
+use super::unsorted_input::hide_constants;
 use super::wrapped::Wrapped;
 use arrow::compute::SortOptions;
 use datafusion::common::Result;
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::JoinType;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -33,123 +33,63 @@ pub(crate) fn physical_rules(memory: Option<usize>) -> Vec<Arc<dyn PhysicalOptim
         *rule = Arc::new(PushSafeProjections::default());
     }
     // The first rule marks the order of the result, in the same way.
-    rules.insert(1, Arc::new(KeepSorts));
-    rules.insert(1, Arc::new(HideConstants));
+    rules.insert(1, node_rule("keep_sorts", keep_sorts));
+    rules.insert(1, node_rule("hide_constants", hide_constants));
     if let Some(memory) = memory {
         let after = |name: &str| rules.iter().position(|rule| rule.name() == name).map_or(0, |at| at + 1);
         // This rule chooses the left side of each join, and the later one the partitions.
         let (sides, partitions) = (after("join_selection"), after("EnsureRequirements"));
-        rules.insert(partitions, Arc::new(GuardLoops { loaded: memory / 4 }));
-        rules.insert(sides, Arc::new(LoadUnmatched { loaded: memory / 4 }));
-        rules.insert(sides, Arc::new(SpillLargeJoins { hashed: memory / 4 }));
+        rules.insert(partitions, node_rule("guard_loops", move |plan| guard_loops(plan, memory / 4)));
+        rules.insert(sides, node_rule("load_unmatched", move |plan| load_unmatched(plan, memory / 4)));
+        rules.insert(sides, node_rule("spill_large_joins", move |plan| spill_large_joins(plan, memory / 4)));
     }
-    rules.push(Arc::new(CompactInputs));
+    rules.push(node_rule("compact_inputs", compact_inputs));
     rules
 }
 
 /// Replaces hash joins by sort-merge joins, which are slower, but spill to disk.
-#[derive(Debug)]
-struct SpillLargeJoins {
-    /// The maximum size of the left input of a hash join, in bytes.
-    hashed: usize,
-}
-
-impl PhysicalOptimizerRule for SpillLargeJoins {
-    fn name(&self) -> &str {
-        "spill_large_joins"
+/// `hashed` is the maximum size of the left input of a hash join, in bytes.
+fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Changed> {
+    let Some(join) = plan.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(plan)) };
+    // Only the hash join respects null in `not in`.
+    if join.null_aware || join.projection.is_some() || !is_larger(join.left(), hashed)? {
+        return Ok(Transformed::no(plan));
     }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| {
-            let Some(join) = plan.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(plan)) };
-            // Only the hash join respects null in `not in`.
-            if join.null_aware || join.projection.is_some() || !is_larger(join.left(), self.hashed)? {
-                return Ok(Transformed::no(plan));
-            }
-            let order = vec![SortOptions::default(); join.on().len()];
-            let (left, right) = (Arc::clone(join.left()), Arc::clone(join.right()));
-            let (on, filter) = (join.on().to_vec(), join.filter().cloned());
-            Ok(Transformed::yes(Arc::new(SortMergeJoinExec::try_new(
-                left,
-                right,
-                on,
-                filter,
-                *join.join_type(),
-                order,
-                join.null_equality,
-            )?)))
-        })?;
-        Ok(plan.data)
-    }
+    let order = vec![SortOptions::default(); join.on().len()];
+    let (left, right) = (Arc::clone(join.left()), Arc::clone(join.right()));
+    let (on, filter) = (join.on().to_vec(), join.filter().cloned());
+    Ok(Transformed::yes(Arc::new(SortMergeJoinExec::try_new(left, right, on, filter, *join.join_type(), order, join.null_equality)?)))
 }
 
 /// Swaps the inputs of a large join that returns unmatched rows of its right side.
-#[derive(Debug)]
-struct LoadUnmatched {
-    /// The maximum size of the left input of other joins, in bytes.
-    loaded: usize,
-}
-
-impl PhysicalOptimizerRule for LoadUnmatched {
-    fn name(&self) -> &str {
-        "load_unmatched"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| match plan.downcast_ref::<NestedLoopJoinExec>() {
-            Some(join)
-                if matches!(join.join_type(), JoinType::Right | JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark)
-                    && is_larger(join.left(), self.loaded)? =>
-            {
-                Ok(Transformed::yes(join.swap_inputs()?))
-            }
-            _ => Ok(Transformed::no(plan)),
-        })?;
-        Ok(plan.data)
+/// `loaded` is the maximum size of the left input of other joins, in bytes.
+fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
+    match plan.downcast_ref::<NestedLoopJoinExec>() {
+        Some(join)
+            if matches!(join.join_type(), JoinType::Right | JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark)
+                && is_larger(join.left(), loaded)? =>
+        {
+            Ok(Transformed::yes(join.swap_inputs()?))
+        }
+        _ => Ok(Transformed::no(plan)),
     }
 }
 
 /// Decides for each join whether it can read its left input again. It runs when the partitions of all inputs are known.
-#[derive(Debug)]
-struct GuardLoops {
-    /// As in [`LoadUnmatched`].
-    loaded: usize,
-}
-
-impl PhysicalOptimizerRule for GuardLoops {
-    fn name(&self) -> &str {
-        "guard_loops"
+/// `loaded` is as in [`load_unmatched`].
+fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
+    let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else { return Ok(Transformed::no(plan)) };
+    let (left, mut right) = (Arc::clone(join.left()), Arc::clone(join.right()));
+    let can_repeat = match join.join_type() {
+        JoinType::Inner => !has_one_row(&left)?,
+        JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => is_larger(&left, loaded)?,
+        _ => false,
+    };
+    if can_repeat && *join.join_type() != JoinType::Inner && right.output_partitioning().partition_count() > 1 {
+        right = Arc::new(CoalescePartitionsExec::new(right));
     }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| {
-            let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else { return Ok(Transformed::no(plan)) };
-            let (left, mut right) = (Arc::clone(join.left()), Arc::clone(join.right()));
-            let can_repeat = match join.join_type() {
-                JoinType::Inner => !has_one_row(&left)?,
-                JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => is_larger(&left, self.loaded)?,
-                _ => false,
-            };
-            if can_repeat && *join.join_type() != JoinType::Inner && right.output_partitioning().partition_count() > 1 {
-                right = Arc::new(CoalescePartitionsExec::new(right));
-            }
-            let left = Wrapped::wrap(left, LoadedInput::new(can_repeat));
-            Ok(Transformed::yes(replace_children_if_necessary(plan, vec![left, right])?))
-        })?;
-        Ok(plan.data)
-    }
+    let left = Wrapped::wrap(left, LoadedInput::new(can_repeat));
+    Ok(Transformed::yes(replace_children_if_necessary(plan, vec![left, right])?))
 }
 
 /// Whether an input will probably have more than `most` bytes.

@@ -6,6 +6,7 @@ pub(super) mod guarded_plan;
 pub(super) mod joins;
 pub(super) mod lazy_columns;
 pub(super) mod loaded_input;
+mod node_rule;
 pub(super) mod offsets;
 pub(super) mod pool;
 pub(super) mod session;

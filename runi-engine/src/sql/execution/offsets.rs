@@ -2,12 +2,11 @@
 //!
 //! DataFusion then removes the sort and keeps the offset, so that other rows are skipped (apache/datafusion#23534).
 
+use super::node_rule::Changed;
 use datafusion::common::Result;
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::physical_expr::Distribution;
 use datafusion::physical_expr_common::sort_expr::OrderingRequirements;
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::output_requirements::OutputRequirementExec;
 use datafusion::physical_plan::limit::GlobalLimitExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
@@ -15,27 +14,13 @@ use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
 use std::sync::Arc;
 
 /// Marks the sorts below an offset as required. It runs before the rule that removes sorts; `OutputRequirements` removes the marks.
-#[derive(Debug)]
-pub(crate) struct KeepSorts;
-
-impl PhysicalOptimizerRule for KeepSorts {
-    fn name(&self) -> &str {
-        "keep_sorts"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| match plan.downcast_ref::<GlobalLimitExec>() {
-            Some(limit) if limit.skip() > 0 => {
-                let input = require_sort(Arc::clone(limit.input()))?;
-                Ok(Transformed::yes(replace_children_if_necessary(plan, vec![input])?))
-            }
-            _ => Ok(Transformed::no(plan)),
-        })?;
-        Ok(plan.data)
+pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+    match plan.downcast_ref::<GlobalLimitExec>() {
+        Some(limit) if limit.skip() > 0 => {
+            let input = require_sort(Arc::clone(limit.input()))?;
+            Ok(Transformed::yes(replace_children_if_necessary(plan, vec![input])?))
+        }
+        _ => Ok(Transformed::no(plan)),
     }
 }
 

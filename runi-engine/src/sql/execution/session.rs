@@ -10,15 +10,16 @@ use crate::plugin::PluginCalls;
 use crate::sql::check::query::plan_query;
 use crate::sql::engine::DataFusionEngine;
 use crate::sql::errors::{cannot_plan, clean};
-use crate::sql::functions::checked::CheckArithmetic;
+use crate::sql::functions::checked::check_plan_arithmetic;
 use crate::sql::functions::durations::cast_to;
 use crate::sql::functions::size_limits::SizeLimits;
 use crate::sql::parser::nesting::with_stack;
 use crate::sql::planner::View;
 use crate::sql::rewrite::guarded_joins::logical_rules;
-use crate::sql::rewrite::literals::FoldLiterals;
-use crate::sql::rewrite::memberships::Memberships;
-use crate::sql::rewrite::truth_tests::TruthTests;
+use crate::sql::rewrite::literals::fold_plan_literals;
+use crate::sql::rewrite::memberships::rewrite_memberships;
+use crate::sql::rewrite::plan_rule::PlanRule;
+use crate::sql::rewrite::truth_tests::rewrite_truth_tests;
 use crate::sql::types::canonical_layout;
 use datafusion::catalog::TableProvider;
 use datafusion::common::{Column, DataFusionError, internal_err};
@@ -113,10 +114,10 @@ impl QuerySession {
             .with_aggregate_functions(DataFusionEngine::shared().functions.aggregate.values().cloned().collect())
             .with_optimizer_rules(logical_rules())
             .with_physical_optimizer_rules(physical_rules(options.memory_limit))
-            .with_analyzer_rule(Arc::new(FoldLiterals))
-            .with_analyzer_rule(Arc::new(Memberships))
-            .with_analyzer_rule(Arc::new(TruthTests))
-            .with_analyzer_rule(Arc::new(CheckArithmetic))
+            .with_analyzer_rule(Arc::new(PlanRule { name: "fold_literals", rewrite: fold_plan_literals }))
+            .with_analyzer_rule(Arc::new(PlanRule { name: "memberships", rewrite: rewrite_memberships }))
+            .with_analyzer_rule(Arc::new(PlanRule { name: "truth_tests", rewrite: rewrite_truth_tests }))
+            .with_analyzer_rule(Arc::new(PlanRule { name: "check_arithmetic", rewrite: check_plan_arithmetic }))
             .with_query_planner(Arc::new(GuardingPlanner))
             .with_execution_props(props)
             .build();

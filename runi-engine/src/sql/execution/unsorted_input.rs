@@ -4,12 +4,11 @@
 //!   them as constant. It would not sort or partition by them, so windows and limits would return wrong rows (apache/datafusion#16965).
 //! - A column that is constant in each part of a union can have a different value in each of them. DataFusion does not always sort by it.
 
+use super::node_rule::Changed;
 use super::wrapped::{Change, Wrapped};
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinType, Result};
 use datafusion::physical_expr::EquivalenceProperties;
-use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::union::UnionExec;
@@ -17,42 +16,25 @@ use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, PlanProp
 use std::sync::Arc;
 
 /// Hides constant columns from operators that add rows with other values. It must be the first rule that uses the order.
-#[derive(Debug)]
-pub(crate) struct HideConstants;
-
-impl PhysicalOptimizerRule for HideConstants {
-    fn name(&self) -> &str {
-        "hide_constants"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let plan = plan.transform_up(|plan| {
-            let hide = |input: &Arc<dyn ExecutionPlan>, differs: bool| {
-                let has_constants = differs && !input.equivalence_properties().constants().is_empty();
-                if has_constants { Wrapped::wrap(Arc::clone(input), Unsorted) } else { Arc::clone(input) }
-            };
-            let is_union = plan.is::<UnionExec>();
-            let join = plan.downcast_ref::<HashJoinExec>().map(|join| join.join_type());
-            let inputs = match join.or_else(|| plan.downcast_ref::<NestedLoopJoinExec>().map(|join| join.join_type())) {
-                Some(ty) => {
-                    let adds_nulls =
-                        [matches!(ty, JoinType::Right | JoinType::Full), matches!(ty, JoinType::Left | JoinType::Full)].into_iter();
-                    plan.children().into_iter().zip(adds_nulls).map(|(input, adds_nulls)| hide(input, adds_nulls)).collect()
-                }
-                // Other parents may have been created from the old properties of their children.
-                None => {
-                    let has_sets = plan.downcast_ref::<AggregateExec>().is_some_and(|aggregate| !aggregate.group_expr().is_single());
-                    plan.children().into_iter().map(|input| hide(input, has_sets || is_union)).collect()
-                }
-            };
-            Ok(Transformed::yes(replace_children_if_necessary(plan, inputs)?))
-        })?;
-        Ok(plan.data)
-    }
+pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+    let hide = |input: &Arc<dyn ExecutionPlan>, differs: bool| {
+        let has_constants = differs && !input.equivalence_properties().constants().is_empty();
+        if has_constants { Wrapped::wrap(Arc::clone(input), Unsorted) } else { Arc::clone(input) }
+    };
+    let is_union = plan.is::<UnionExec>();
+    let join = plan.downcast_ref::<HashJoinExec>().map(|join| join.join_type());
+    let inputs = match join.or_else(|| plan.downcast_ref::<NestedLoopJoinExec>().map(|join| join.join_type())) {
+        Some(ty) => {
+            let adds_nulls = [matches!(ty, JoinType::Right | JoinType::Full), matches!(ty, JoinType::Left | JoinType::Full)].into_iter();
+            plan.children().into_iter().zip(adds_nulls).map(|(input, adds_nulls)| hide(input, adds_nulls)).collect()
+        }
+        // Other parents may have been created from the old properties of their children.
+        None => {
+            let has_sets = plan.downcast_ref::<AggregateExec>().is_some_and(|aggregate| !aggregate.group_expr().is_single());
+            plan.children().into_iter().map(|input| hide(input, has_sets || is_union)).collect()
+        }
+    };
+    Ok(Transformed::yes(replace_children_if_necessary(plan, inputs)?))
 }
 
 /// The same rows, without a known order and without known constants.

@@ -7,6 +7,7 @@
 use super::result_sizes::{Argument, Arguments, Measure, measure, total_size};
 use super::shared::{all_scalar, columnar, map_values, strict_field};
 use super::size_limits::SizeLimits;
+use crate::sql::forward::forward;
 use arrow::array::{Array, AsArray};
 use arrow::compute::{cast, concat};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Int64Type, Schema};
@@ -67,32 +68,19 @@ struct Bounded {
 }
 
 impl ScalarUDFImpl for Bounded {
-    fn name(&self) -> &str {
-        self.inner.name()
+    forward! {
+        to self.inner;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn signature(&self) -> &Signature;
+        fn is_strict(&self) -> bool;
     }
 
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn is_strict(&self) -> bool {
-        self.inner.is_strict()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.inner().return_type(args)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        self.inner.inner().return_field_from_args(args)
-    }
-
-    fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.inner().coerce_types(args)
+    forward! {
+        to self.inner.inner();
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef>;
+        fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>>;
     }
 
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {

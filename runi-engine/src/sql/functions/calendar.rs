@@ -5,6 +5,7 @@
 
 use super::local_time::{LocalTimeError, in_unit, offset_at, offsets_of, parse_zone, per_second, subtract};
 use super::shared::{all_scalar, columnar};
+use crate::sql::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type, IntervalDayTimeType, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
@@ -51,12 +52,11 @@ struct AllYears {
 }
 
 impl ScalarUDFImpl for AllYears {
-    fn name(&self) -> &str {
-        self.inner.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
+    forward! {
+        to self.inner;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn documentation(&self) -> Option<&Documentation>;
     }
 
     fn signature(&self) -> &Signature {
@@ -73,10 +73,6 @@ impl ScalarUDFImpl for AllYears {
         };
         let stride = ArrowType::Interval(IntervalUnit::MonthDayNano);
         Ok([stride, times.clone(), times].into_iter().take(args.len()).collect())
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
     }
 
     fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {

@@ -13,7 +13,6 @@ use arrow::array::{ArrayRef, AsArray, Datum};
 use arrow::compute::kernels::numeric;
 use arrow::datatypes::{DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
-use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::ScalarFunction;
@@ -22,7 +21,6 @@ use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility,
 };
-use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 use std::fmt::Write;
 use std::iter::zip;
@@ -254,15 +252,6 @@ fn refuse_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
 }
 
 /// [`check_arithmetic`] for whole plans. Runs after type coercion.
-#[derive(Debug)]
-pub(crate) struct CheckArithmetic;
-
-impl AnalyzerRule for CheckArithmetic {
-    fn name(&self) -> &str {
-        "check_arithmetic"
-    }
-
-    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        rewrite_expressions(plan, check_arithmetic)
-    }
+pub(crate) fn check_plan_arithmetic(plan: LogicalPlan) -> Result<LogicalPlan> {
+    rewrite_expressions(plan, check_arithmetic)
 }

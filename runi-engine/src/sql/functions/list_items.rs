@@ -3,6 +3,7 @@
 //! DataFusion's functions with these names only change the first item, and return null for the list if they look for a null.
 
 use super::shared::{all_scalar, columnar};
+use crate::sql::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, UInt64Array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::kernels::cmp::not_distinct;
@@ -35,32 +36,25 @@ struct AllItems {
 }
 
 impl ScalarUDFImpl for AllItems {
+    forward! {
+        to self.inner;
+        fn signature(&self) -> &Signature;
+        fn documentation(&self) -> Option<&Documentation>;
+    }
+
+    forward! {
+        to self.inner.inner();
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef>;
+        fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>>;
+    }
+
     fn name(&self) -> &str {
         self.name
     }
 
     fn aliases(&self) -> &[String] {
         &self.aliases
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.inner().return_type(args)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        self.inner.inner().return_field_from_args(args)
-    }
-
-    fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        self.inner.inner().coerce_types(args)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -4,6 +4,7 @@
 //! - It leaves out the groups without a match, so that `regexp_match(…)[3]` is another group than the third.
 
 use super::shared::{all_scalar, columnar, map_values};
+use crate::sql::forward::forward;
 use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewArray, StringViewBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
@@ -30,28 +31,18 @@ struct Pattern {
 }
 
 impl ScalarUDFImpl for Pattern {
-    fn name(&self) -> &str {
-        self.inner.name()
+    forward! {
+        to self.inner;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn signature(&self) -> &Signature;
+        fn documentation(&self) -> Option<&Documentation>;
     }
 
-    fn aliases(&self) -> &[String] {
-        self.inner.aliases()
-    }
-
-    fn signature(&self) -> &Signature {
-        self.inner.signature()
-    }
-
-    fn documentation(&self) -> Option<&Documentation> {
-        self.inner.documentation()
-    }
-
-    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.inner().return_type(args)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        self.inner.inner().return_field_from_args(args)
+    forward! {
+        to self.inner.inner();
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef>;
     }
 
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {

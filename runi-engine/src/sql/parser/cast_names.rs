@@ -7,7 +7,9 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::builder::validate_unique_names;
-use datafusion::sql::sqlparser::ast::{self, CastKind, DataType, Expr, Ident, SelectItem, Visit, VisitMut, Visitor, VisitorMut};
+use datafusion::sql::sqlparser::ast::{
+    self, CastKind, DataType, Expr, Ident, SelectItem, Visit, Visitor, visit_expressions, visit_expressions_mut,
+};
 use std::ops::ControlFlow;
 
 /// Finds groups with the same name, which the planner accepts and the optimizer does not.
@@ -27,12 +29,25 @@ pub(crate) fn refuse_equal_names(plan: &LogicalPlan) -> Result<()> {
 /// Wraps each cast in `coalesce`, which changes no value but is part of the name: once for the first type, twice for the second, and so on.
 /// `None` if there are no casts, or if a selected column has no other name.
 pub(crate) fn with_named_casts(query: &ast::Query) -> Option<ast::Query> {
-    if query.visit(&mut AnyCast).is_continue() || query.visit(&mut UnnamedCast).is_break() {
+    if !has_cast(query) || query.visit(&mut UnnamedCast).is_break() {
         return None;
     }
     let mut query = query.clone();
-    let mut wrapper = CastWrapper { types: Vec::new() };
-    let _ = VisitMut::visit(&mut query, &mut wrapper);
+    let mut types: Vec<(CastKind, DataType)> = Vec::new();
+    let _ = visit_expressions_mut(&mut query, |expr| {
+        if let Expr::Cast { kind, data_type, .. } = &*expr {
+            let ty = (kind.clone(), data_type.clone());
+            let index = types.iter().position(|known| *known == ty).unwrap_or(types.len());
+            if index == types.len() {
+                types.push(ty);
+            }
+            for _ in 0..=index {
+                let inner = std::mem::replace(expr, Expr::Value(ast::Value::Null.into()));
+                *expr = call(Ident::new("coalesce"), [inner]);
+            }
+        }
+        ControlFlow::<()>::Continue(())
+    });
     Some(query)
 }
 
@@ -43,43 +58,12 @@ impl Visitor for UnnamedCast {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
-        let has_cast = |item: &SelectItem| match item {
-            SelectItem::UnnamedExpr(expr) => expr.visit(&mut AnyCast).is_break(),
-            _ => false,
-        };
-        if select.projection.iter().any(has_cast) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        let is_unnamed_cast = |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(expr) if has_cast(expr));
+        if select.projection.iter().any(is_unnamed_cast) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 }
 
-struct AnyCast;
-
-impl Visitor for AnyCast {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if matches!(expr, Expr::Cast { .. }) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    }
-}
-
-struct CastWrapper {
-    types: Vec<(CastKind, DataType)>,
-}
-
-impl VisitorMut for CastWrapper {
-    type Break = ();
-
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if let Expr::Cast { kind, data_type, .. } = &*expr {
-            let ty = (kind.clone(), data_type.clone());
-            let index = self.types.iter().position(|known| *known == ty).unwrap_or(self.types.len());
-            if index == self.types.len() {
-                self.types.push(ty);
-            }
-            for _ in 0..=index {
-                let inner = std::mem::replace(expr, Expr::Value(ast::Value::Null.into()));
-                *expr = call(Ident::new("coalesce"), [inner]);
-            }
-        }
-        ControlFlow::Continue(())
-    }
+fn has_cast(node: &impl Visit) -> bool {
+    visit_expressions(node, |expr| if matches!(expr, Expr::Cast { .. }) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        .is_break()
 }

@@ -8,11 +8,9 @@ use crate::sql::planner::{recompute_schemas, rewrite_expressions};
 use crate::sql::types::{ENUM_VALUES, from_arrow, type_name};
 use arrow::compute::can_cast_types;
 use arrow::compute::kernels::cast_utils::{IntervalParseConfig, IntervalUnit, parse_interval_month_day_nano_config};
-use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ExprSchema, Result, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, TryCast};
-use datafusion::optimizer::AnalyzerRule;
 use datafusion::sql::sqlparser::ast::{self, Spanned};
 use runi_model::sql::{ImpossibleComparison, SqlError, SqlErrorKind};
 use runi_model::types::DataType;
@@ -35,18 +33,9 @@ pub(crate) fn fold_literals(expr: Expr) -> Result<Transformed<Expr>> {
 }
 
 /// [`fold_literals`] for whole plans. Runs after type coercion.
-#[derive(Debug)]
-pub(crate) struct FoldLiterals;
-
-impl AnalyzerRule for FoldLiterals {
-    fn name(&self) -> &str {
-        "fold_literals"
-    }
-
-    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        // Folding can change the type of a column, so the plans above need new schemas even if they contain no literals.
-        recompute_schemas(rewrite_expressions(plan, |expr, _| fold_literals(expr))?)
-    }
+pub(crate) fn fold_plan_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
+    // Folding can change the type of a column, so the plans above need new schemas even if they contain no literals.
+    recompute_schemas(rewrite_expressions(plan, |expr, _| fold_literals(expr))?)
 }
 
 /// Finds casts that fail for every row, such as `cast('abc' as int)`, `date '2020-13-01'`, `day > 'abc'`, or that of a struct to text.

@@ -1,12 +1,11 @@
 //! `in (select …)`, `any`, `all` and `exists` in conditions, with the meaning that SQL gives to null.
 //!
 //! DataFusion executes them as joins, which know only whether a row was found. That is wrong if a condition is negated: `x not in (…)` is
-//! null if the list contains a null, and so is `x <> all (…)`. [`Memberships`] rewrites each condition to parts for which a join is exact.
+//! null if the list contains a null, and so is `x <> all (…)`. So each condition is rewritten to parts for which a join is exact.
 //!
 //! DataFusion has no such joins for selected columns, so these count the matching rows instead.
 
 use crate::sql::errors::{CORRELATED, USE_JOIN, refused};
-use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::functions_aggregate::count::count_all;
@@ -18,40 +17,30 @@ use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{
     Aggregate, BinaryExpr, Case, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Subquery, lit, not,
 };
-use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use std::sync::Arc;
 
-/// Runs after type coercion.
-#[derive(Debug)]
-pub(crate) struct Memberships;
-
-impl AnalyzerRule for Memberships {
-    fn name(&self) -> &str {
-        "memberships"
-    }
-
-    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let plan = plan.transform_up_with_subqueries(|plan| match plan {
-            LogicalPlan::Filter(filter) if has_subquery(&filter.predicate) => {
-                let schema = Arc::clone(filter.input.schema());
-                let predicate = Truth { schema: &schema, counts: false }.of(filter.predicate, true, true)?;
-                Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(predicate, filter.input)?)))
-            }
-            LogicalPlan::Projection(projection) if projection.expr.iter().any(has_subquery) => {
-                let schema = Arc::clone(projection.input.schema());
-                let names = NamePreserver::new_for_projection();
-                let columns = projection.expr.into_iter().map(|expr| {
-                    let name = names.save(&expr);
-                    Ok(name.restore(Truth { schema: &schema, counts: true }.with_null(expr)?))
-                });
-                let columns = columns.collect::<Result<_>>()?;
-                Ok(Transformed::yes(LogicalPlan::Projection(Projection::try_new(columns, projection.input)?)))
-            }
-            other => Ok(Transformed::no(other)),
-        })?;
-        Ok(plan.data)
-    }
+/// Rewrites the conditions and selected columns that contain a sub-query. Runs after type coercion.
+pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|plan| match plan {
+        LogicalPlan::Filter(filter) if has_subquery(&filter.predicate) => {
+            let schema = Arc::clone(filter.input.schema());
+            let predicate = Truth { schema: &schema, counts: false }.of(filter.predicate, true, true)?;
+            Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(predicate, filter.input)?)))
+        }
+        LogicalPlan::Projection(projection) if projection.expr.iter().any(has_subquery) => {
+            let schema = Arc::clone(projection.input.schema());
+            let names = NamePreserver::new_for_projection();
+            let columns = projection.expr.into_iter().map(|expr| {
+                let name = names.save(&expr);
+                Ok(name.restore(Truth { schema: &schema, counts: true }.with_null(expr)?))
+            });
+            let columns = columns.collect::<Result<_>>()?;
+            Ok(Transformed::yes(LogicalPlan::Projection(Projection::try_new(columns, projection.input)?)))
+        }
+        other => Ok(Transformed::no(other)),
+    })?;
+    Ok(plan.data)
 }
 
 fn has_subquery(expr: &Expr) -> bool {

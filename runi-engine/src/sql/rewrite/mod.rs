@@ -8,6 +8,7 @@ pub(super) mod literals;
 pub(super) mod memberships;
 pub(super) mod nested_order;
 pub(super) mod outer_types;
+pub(super) mod plan_rule;
 pub(super) mod range_offsets;
 pub(super) mod repeated_windows;
 pub(super) mod right_values;

@@ -8,7 +8,7 @@ use crate::dbt::Dialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
-use sqlparser::ast::{BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, VisitMut, VisitorMut};
+use sqlparser::ast::{BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, ValueWithSpan, VisitMut, VisitorMut};
 use std::ops::ControlFlow;
 
 /// How often one query may ask the engine for a type.
@@ -58,10 +58,7 @@ fn step(depth: usize, c: char) -> Option<usize> {
 
 pub(super) fn text_of(expr: &Expr) -> Option<&str> {
     match expr {
-        Expr::Value(value) => match &value.value {
-            Value::SingleQuotedString(text) => Some(text),
-            _ => None,
-        },
+        Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => Some(text),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 //! Only files in the workspace or repository of the document are read, or else in its own directory. Nothing is fetched from the network.
 
 use crate::document::{MAX_BYTES, Node, NodeKind};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -35,10 +35,8 @@ struct File {
 /// All files of an import. The first one is the document itself.
 pub(super) struct Files {
     files: Vec<File>,
-    /// Maps a file and the file part of one of its references to the referenced file.
-    targets: HashMap<(usize, String), usize>,
-    /// References without a file, with the reason.
-    missing: HashMap<(usize, String), String>,
+    /// Maps a file and the file part of one of its references to the referenced file, or to the reason why there is none.
+    targets: HashMap<(usize, String), Result<usize, String>>,
 }
 
 impl Files {
@@ -48,20 +46,14 @@ impl Files {
         let own = directory.map(|directory| if directory.as_os_str().is_empty() { Path::new(".") } else { directory }.to_owned());
         let allowed: Vec<PathBuf> = own.and_then(|dir| fs::canonicalize(dir).ok()).map(root_directory).into_iter().collect();
         let first = File { name: name.to_owned(), path, id: id(&root), root };
-        let mut files = Self { files: vec![first], targets: HashMap::new(), missing: HashMap::new() };
+        let mut files = Self { files: vec![first], targets: HashMap::new() };
         let mut next = 0;
-        while next < files.files.len() {
-            let mut wanted = Vec::new();
-            if let Some(file) = files.files.get(next) {
-                references(&file.root, &mut wanted);
-            }
-            wanted.sort();
-            wanted.dedup();
+        while let Some(file) = files.files.get(next) {
+            let mut wanted = BTreeSet::new();
+            references(&file.root, &mut wanted);
             for part in wanted {
-                match files.open(next, &part, &allowed) {
-                    Ok(file) => files.targets.insert((next, part), file).map(|_| ()),
-                    Err(why) => files.missing.insert((next, part), why).map(|_| ()),
-                };
+                let target = files.open(next, &part, &allowed);
+                files.targets.insert((next, part), target);
             }
             next += 1;
         }
@@ -85,11 +77,9 @@ impl Files {
     /// The reason why the target cannot be found, as a phrase.
     pub(super) fn resolve(&self, from: SchemaRef<'_>, reference: &str) -> Result<SchemaRef<'_>, String> {
         let (part, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let key = (from.file, part.to_owned());
-        let file = match (part.is_empty(), self.targets.get(&key)) {
-            (true, _) => from.file,
-            (false, Some(file)) => *file,
-            (false, None) => return Err(self.missing.get(&key).cloned().unwrap_or_else(|| "the file does not exist".to_owned())),
+        let file = match part {
+            "" => from.file,
+            _ => self.targets.get(&(from.file, part.to_owned())).ok_or("the file does not exist")?.clone()?,
         };
         let root = self.files.get(file).map(|file| &file.root).ok_or("the file does not exist")?;
         let node = if fragment.is_empty() {
@@ -169,7 +159,7 @@ fn absolute(id: Option<&str>, part: &str) -> Option<String> {
 }
 
 /// Collects the file parts of all references below a node.
-fn references(node: &Node, found: &mut Vec<String>) {
+fn references(node: &Node, found: &mut BTreeSet<String>) {
     match &node.kind {
         NodeKind::Map(entries) => {
             for (key, value) in entries.iter() {
@@ -177,7 +167,7 @@ fn references(node: &Node, found: &mut Vec<String>) {
                     Some(text) if key == "$ref" => {
                         let part = text.split('#').next().unwrap_or_default();
                         if !part.is_empty() {
-                            found.push(part.to_owned());
+                            found.insert(part.to_owned());
                         }
                     }
                     _ => references(value, found),

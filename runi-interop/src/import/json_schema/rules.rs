@@ -139,8 +139,7 @@ impl<'f> SchemaReader<'_, 'f> {
         };
         let (mut min, mut max) = (read(min, true, false), read(max, false, false));
         let (mut above, mut below) = (read(above, true, true), read(below, false, true));
-        let closed = min.is_some() || max.is_some();
-        if closed {
+        let range = if min.is_some() || max.is_some() {
             // `@range` is inclusive or exclusive for both bounds. If they differ, an exclusive integer bound moves to the next integer. For
             // other numbers, a rule excludes the bound.
             for (bound, open, step) in [(&mut min, &mut above, 1), (&mut max, &mut below, -1)] {
@@ -150,20 +149,16 @@ impl<'f> SchemaReader<'_, 'f> {
                     open.take_if(|_| next.is_some());
                 }
             }
-        }
-        let range = if closed {
-            ValueRange { min, max, ..ValueRange::default() }
-        } else {
-            ValueRange { min: above.clone(), max: below.clone(), exclusive: true, on_fail: None }
-        };
-        if closed {
             for (sign, bound) in [(">", above), ("<", below)] {
                 if let Some(bound) = bound {
                     let name = draft.field.name.clone();
                     draft.rule(format!("{name} {sign} {bound}"), &format!("{{}} {sign} {bound}"));
                 }
             }
-        }
+            ValueRange { min, max, ..ValueRange::default() }
+        } else {
+            ValueRange { min: above, max: below, exclusive: true, on_fail: None }
+        };
         if range.min.is_some() || range.max.is_some() {
             if empty(&range) {
                 // `x-runi-range` has the original.

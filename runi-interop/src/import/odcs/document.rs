@@ -119,13 +119,11 @@ fn version(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Ver
     let written = document.text(reader, "version")?;
     let numbers = written.trim().trim_start_matches('v');
     let missing = 3_usize.saturating_sub(numbers.split('.').count());
-    match format!("{numbers}{}", ".0".repeat(missing)).parse() {
-        Ok(version) => Some(version),
-        Err(_) => {
-            reader.add_loss("version", node, format!("the version `{written}` is dropped: it does not consist of three numbers"));
-            None
-        }
+    let version = format!("{numbers}{}", ".0".repeat(missing)).parse().ok();
+    if version.is_none() {
+        reader.add_loss("version", node, format!("the version `{written}` is dropped: it does not consist of three numbers"));
     }
+    version
 }
 
 fn owner(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Owner> {

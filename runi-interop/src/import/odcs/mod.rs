@@ -77,11 +77,14 @@ fn dataset(reader: &mut DocumentReader, mut object: Object<'_>, shared: &Shared)
         contract.deprecated = Some(None);
     }
     physical_losses(reader, &mut object, &written);
-    let mut columns = property::Columns::default();
+    let mut columns = Vec::new();
     for property in object.objects(reader, "properties") {
         property::property(reader, property, &mut contract, &mut columns, shared);
     }
-    contract.keys.extend(columns.key());
+    columns.sort_by_key(|(position, _)| *position);
+    if !columns.is_empty() {
+        contract.keys.push(super::key(columns.into_iter().map(|(_, column)| column).collect(), true));
+    }
     for mut quality in object.objects(reader, "quality") {
         check::quality(reader, &mut quality, &mut contract);
     }

@@ -5,29 +5,17 @@ use super::{PREFIX, check, own_parts, physical};
 use crate::document::{DocumentReader, Node, NodeKind, Object};
 use crate::import;
 use crate::{parts, pattern, text};
-use runi_model::contract::{Classification, Contract, FORMATS, Field, Key, Rule, ValueRange};
+use runi_model::contract::{Classification, Contract, FORMATS, Field, Rule, ValueRange};
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
-/// The columns of the primary key, with their positions in the key.
-#[derive(Default)]
-pub(super) struct Columns(Vec<(i64, String)>);
-
-impl Columns {
-    /// The key, if there is one.
-    pub(super) fn key(mut self) -> Option<Key> {
-        self.0.sort_by_key(|(position, _)| *position);
-        let columns: Vec<String> = self.0.into_iter().map(|(_, column)| column).collect();
-        (!columns.is_empty()).then(|| import::key(columns, true))
-    }
-}
-
-/// Adds a property to the contract: its field, and its keys, rules and references.
+/// Adds a property to the contract: its field, and its keys, rules and references. `columns` collects the columns of the
+/// primary key, with their positions in the key.
 pub(super) fn property(
     reader: &mut DocumentReader,
     mut property: Object<'_>,
     contract: &mut Contract,
-    columns: &mut Columns,
+    columns: &mut Vec<(i64, String)>,
     shared: &Shared,
 ) {
     let Some(written) = property.text(reader, "name") else {
@@ -77,12 +65,12 @@ pub(super) fn property(
     property.finish(reader);
 }
 
-fn key(reader: &mut DocumentReader, property: &mut Object<'_>, name: &str, columns: &mut Columns) {
+fn key(reader: &mut DocumentReader, property: &mut Object<'_>, name: &str, columns: &mut Vec<(i64, String)>) {
     let primary = property.flag(reader, "primaryKey") == Some(true);
     // In ODCS, -1 means that there is no position.
     let position = property.node("primaryKeyPosition").and_then(Node::scalar).and_then(|text| text.parse().ok()).filter(|n: &i64| *n >= 0);
     if primary {
-        columns.0.push((position.unwrap_or(i64::MAX), name.to_owned()));
+        columns.push((position.unwrap_or(i64::MAX), name.to_owned()));
     }
 }
 

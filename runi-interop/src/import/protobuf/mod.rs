@@ -322,9 +322,7 @@ impl ProtobufReader {
             "google.type.Date" => FieldType::nullable(DataType::Date),
             "google.type.TimeOfDay" => FieldType::nullable(DataType::Time),
             _ if self.open.iter().any(|open| open == full) => {
-                let mut field_type = json(self, &format!("the recursive message `{full}`"));
-                field_type.format = None;
-                field_type
+                FieldType { format: None, ..json(self, &format!("the recursive message `{full}`")) }
             }
             _ if message.fields().len() == 0 => json(self, &format!("the empty message `{full}`")),
             _ => {
@@ -399,17 +397,6 @@ fn default_sql(descriptor: &FieldDescriptor, ty: &DataType) -> Option<String> {
 
 /// The default name of a field in JSON.
 fn camel_case(name: &str) -> String {
-    let mut out = String::new();
-    let mut upper = false;
-    for c in name.chars() {
-        match c {
-            '_' => upper = true,
-            c if upper => {
-                out.extend(c.to_uppercase());
-                upper = false;
-            }
-            c => out.push(c),
-        }
-    }
-    out
+    let (first, rest) = name.split_once('_').unwrap_or((name, ""));
+    rest.split('_').fold(first.to_owned(), |joined, word| joined + &names::capitalized(word))
 }

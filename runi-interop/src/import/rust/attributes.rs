@@ -244,7 +244,8 @@ impl AttributeItem {
 
     /// `rule("title", "expression", on_fail = warn)`.
     fn rule(&self) -> Meaning {
-        let args = self.args.clone().map(|args| named_arguments(&args)).unwrap_or_default();
+        let items = self.args.as_ref().map(split_arguments).unwrap_or_default();
+        let args: Vec<(String, String)> = items.iter().map(|item| named(item)).map(|(name, value)| (name, plain_text(value).0)).collect();
         let policy = args.iter().find_map(|(name, value)| (name == "on_fail").then(|| format!("(on_fail={value})"))).unwrap_or_default();
         let unnamed: Vec<&str> = args.iter().filter(|(name, _)| name.is_empty()).map(|(_, value)| value.as_str()).collect();
         match unnamed.as_slice() {
@@ -255,17 +256,6 @@ impl AttributeItem {
             rest => Meaning::Contract(format!("@rule{policy} {}", write::words(&rest.join(" ")))),
         }
     }
-}
-
-/// Arguments in parentheses, as pairs of name and value.
-fn named_arguments(args: &TokenStream) -> Vec<(String, String)> {
-    split_arguments(args)
-        .iter()
-        .map(|item| {
-            let (name, value) = named(item);
-            (name, plain_text(value).0)
-        })
-        .collect()
 }
 
 /// Arguments in parentheses, in contract syntax.
@@ -281,16 +271,8 @@ fn arguments(args: &TokenStream) -> Vec<String> {
 }
 
 fn split_arguments(args: &TokenStream) -> Vec<Vec<TokenTree>> {
-    let mut out: Vec<Vec<TokenTree>> = vec![Vec::new()];
-    for token in args.clone() {
-        if is(&token, ',') {
-            out.push(Vec::new());
-        } else if let Some(last) = out.last_mut() {
-            last.push(token);
-        }
-    }
-    out.retain(|item| !item.is_empty());
-    out
+    let tokens: Vec<TokenTree> = args.clone().into_iter().collect();
+    tokens.split(|token| is(token, ',')).filter(|item| !item.is_empty()).map(<[TokenTree]>::to_vec).collect()
 }
 
 fn named(item: &[TokenTree]) -> (String, &[TokenTree]) {

@@ -31,7 +31,7 @@ impl Case {
             Self::Pascal => name.to_owned(),
             Self::Lower => name.to_ascii_lowercase(),
             Self::Upper => name.to_ascii_uppercase(),
-            Self::Camel => lower_first(name),
+            Self::Camel => change_first(name, char::to_ascii_lowercase),
             Self::Snake => {
                 let mut out = String::new();
                 for (at, c) in name.char_indices() {
@@ -53,30 +53,17 @@ impl Case {
         match self {
             Self::Lower | Self::Snake => name.to_owned(),
             Self::Upper | Self::ScreamingSnake => name.to_ascii_uppercase(),
-            Self::Pascal => {
-                let mut out = String::new();
-                let mut first = true;
-                for c in name.chars() {
-                    if c == '_' {
-                        first = true;
-                    } else if std::mem::take(&mut first) {
-                        out.push(c.to_ascii_uppercase());
-                    } else {
-                        out.push(c);
-                    }
-                }
-                out
-            }
-            Self::Camel => lower_first(&Self::Pascal.of_field(name)),
+            Self::Pascal => name.split('_').map(|word| change_first(word, char::to_ascii_uppercase)).collect(),
+            Self::Camel => change_first(&Self::Pascal.of_field(name), char::to_ascii_lowercase),
             Self::Kebab => name.replace('_', "-"),
             Self::ScreamingKebab => name.to_ascii_uppercase().replace('_', "-"),
         }
     }
 }
 
-fn lower_first(name: &str) -> String {
+fn change_first(name: &str, change: fn(&char) -> char) -> String {
     let mut chars = name.chars();
-    chars.next().map_or_else(String::new, |first| first.to_ascii_lowercase().to_string() + chars.as_str())
+    chars.next().map_or_else(String::new, |first| change(&first).to_string() + chars.as_str())
 }
 
 #[cfg(test)]

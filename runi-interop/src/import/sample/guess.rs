@@ -111,7 +111,7 @@ fn guess_field(sample: &Sample, column: &Column, declared: Option<&Field>, nulls
     let personal_data = value::personal_data(&column.name, format);
     // Any column can have personal data, so only the user can allow values.
     let shows_values = options.values && personal_data.is_none() && !options.sensitive.contains(&column.name);
-    if let Some((min, max)) = profile.range().filter(|_| field.ty.is_integer() && shows_values) {
+    if let Some((min, max)) = profile.range.filter(|_| field.ty.is_integer() && shows_values) {
         remarks.push(format!("{min} to {max}"));
     }
     let possible_nulls = profile.possible_nulls(nulls);

@@ -32,8 +32,8 @@ pub(super) struct Profile {
     digits_before: u8,
     /// The minimum and maximum number of digits after the point.
     scale: Option<(u8, u8)>,
-    min: Option<i128>,
-    max: Option<i128>,
+    /// The smallest and the largest whole number.
+    pub(super) range: Option<(i128, i128)>,
     formats: BTreeMap<&'static str, u64>,
     pub(super) max_length: usize,
     /// The patterns of the first few texts, for remarks.
@@ -59,8 +59,7 @@ impl Profile {
         match classify(text) {
             ValueKind::Integer(value) => {
                 self.integers += 1;
-                self.min = Some(self.min.map_or(value, |min| min.min(value)));
-                self.max = Some(self.max.map_or(value, |max| max.max(value)));
+                self.range = Some(self.range.map_or((value, value), |(min, max)| (min.min(value), max.max(value))));
             }
             ValueKind::DigitString => self.digit_strings += 1,
             ValueKind::Decimal(before, behind) => {
@@ -161,8 +160,8 @@ impl Profile {
         let [plain, zoned] = self.timestamps;
         let unit = if self.max_fraction_digits > 6 { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
         if all(self.integers) {
-            let exceeds_int64 = self.max.is_some_and(|max| max > i128::from(i64::MAX));
-            return Some(match (exceeds_int64, self.min.is_some_and(|min| min < 0)) {
+            let (min, max) = self.range?;
+            return Some(match (max > i128::from(i64::MAX), min < 0) {
                 (false, _) => DataType::Int64,
                 (true, false) => DataType::UInt64,
                 // Some values are negative and others above 2^63: no integer type holds both.
@@ -187,11 +186,6 @@ impl Profile {
             (zoned, DataType::Timestamp { unit, zone: Some("UTC".to_owned()) }),
         ];
         types.into_iter().find(|(count, _)| all(*count)).map(|(_, ty)| ty)
-    }
-
-    /// The smallest and the largest whole number.
-    pub(super) fn range(&self) -> Option<(i128, i128)> {
-        self.min.zip(self.max)
     }
 
     /// Guesses the type. Also returns a remark if the values are text, but many of them look like another type.

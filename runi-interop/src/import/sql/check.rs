@@ -4,7 +4,9 @@ use super::find_column;
 use runi_model::contract::{Contract, Rule, ValueRange};
 use runi_model::sql::{Bindings, SqlEngine as _};
 use runi_model::types::DataType;
-use sqlparser::ast::{BinaryOperator, DataType as SqlType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
+use sqlparser::ast::{
+    BinaryOperator, DataType as SqlType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value, ValueWithSpan,
+};
 
 /// One comparison of a column, or of its length, with a literal.
 struct Bound {
@@ -76,11 +78,7 @@ fn bare(expr: &Expr) -> &Expr {
 /// The value of a literal.
 fn literal(expr: &Expr) -> Option<String> {
     match bare(expr) {
-        Expr::Value(value) => match &value.value {
-            Value::Number(number, _) => Some(number.clone()),
-            Value::SingleQuotedString(text) => Some(text.clone()),
-            _ => None,
-        },
+        Expr::Value(ValueWithSpan { value: Value::Number(text, _) | Value::SingleQuotedString(text), .. }) => Some(text.clone()),
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => literal(expr).map(|value| format!("-{value}")),
         Expr::TypedString(typed) => match &typed.value.value {
             Value::SingleQuotedString(text) => Some(text.clone()),
@@ -109,13 +107,9 @@ fn values(contract: &mut Contract, expr: &Expr) -> bool {
     let Some(name) = column(contract, subject) else { return false };
     let mut words: Vec<String> = Vec::new();
     for item in list {
-        match bare(item) {
-            Expr::Value(value) => match &value.value {
-                Value::SingleQuotedString(text) if !words.contains(text) => words.push(text.clone()),
-                Value::SingleQuotedString(_) => {}
-                _ => return false,
-            },
-            _ => return false,
+        let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = bare(item) else { return false };
+        if !words.contains(text) {
+            words.push(text.clone());
         }
     }
     match contract.fields.iter_mut().find(|field| field.name == name) {

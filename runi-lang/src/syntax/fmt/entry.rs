@@ -11,6 +11,7 @@ pub(super) struct Comment {
     pub(super) is_indented: bool,
 }
 
+#[derive(Default)]
 pub(super) enum EntryKind {
     /// Text with a problem. It is printed unchanged, with its indentation.
     Broken,
@@ -20,9 +21,11 @@ pub(super) enum EntryKind {
     /// Any line that is a node.
     Node(SyntaxNode),
     /// `become`. An empty one has the comments at the end of the file.
+    #[default]
     Word,
 }
 
+#[derive(Default)]
 pub(super) struct Entry {
     pub(super) kind: EntryKind,
     /// The indentation that it gets, in characters.
@@ -47,16 +50,7 @@ pub(super) fn entries(root: &SyntaxNode, problems: &[Problem]) -> Vec<Entry> {
         EntryReader { problems: ranges, entries: Vec::new(), comments: Vec::new(), newlines: 1, column: 0, end: 0, at_line_start: true };
     reader.node(root);
     if !reader.comments.is_empty() {
-        reader.entries.push(Entry {
-            kind: EntryKind::Word,
-            indent: 0,
-            comments: reader.comments,
-            blank_before: false,
-            raw: String::new(),
-            column: 0,
-            trailing: None,
-            begins_item: false,
-        });
+        reader.entries.push(Entry { comments: reader.comments, ..Entry::default() });
     }
     reader.entries
 }

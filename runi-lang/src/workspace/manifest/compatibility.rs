@@ -20,15 +20,7 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Compatibility
                 reader.problems.push(problems::unknown_key(reader.place(key), name, "`[compatibility.rules]`", &known));
                 continue;
             };
-            let level = match value.get_ref().as_str() {
-                Some("deny") => Level::Deny,
-                Some("warn") => Level::Warn,
-                Some("allow") => Level::Allow,
-                _ => {
-                    reader.wrong(value, name, "`\"deny\"`, `\"warn\"` or `\"allow\"`");
-                    continue;
-                }
-            };
+            let Some(level) = reader.level(value, name, [Level::Deny, Level::Warn, Level::Allow]) else { continue };
             settings.levels.insert(rule.id.to_owned(), level);
         }
     }

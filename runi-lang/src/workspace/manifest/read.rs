@@ -72,20 +72,14 @@ pub fn read(path: &str, text: &str) -> Reading {
 
 fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
     let Some(table) = reader.section(root, "workspace", &["name", "edition", "version", "license"]) else { return };
-    if let Some(name) = reader.string(table, "name") {
-        if name.get_ref().contains(char::is_control) || slug(name.get_ref()).is_empty() {
-            reader.wrong(&name, "name", "a text on one line, with a letter or a digit");
-        } else {
-            manifest.name = name.into_inner();
-        }
+    let name = |text: &str| (!text.contains(char::is_control) && !slug(text).is_empty()).then(|| text.to_owned());
+    if let Some(name) = reader.parsed(table, "name", "a text on one line, with a letter or a digit", name) {
+        manifest.name = name;
     }
     manifest.license = reader.string(table, "license").map(toml::Spanned::into_inner);
-    if let Some(edition) = reader.string(table, "edition") {
-        if EDITIONS.contains(&edition.get_ref().as_str()) {
-            manifest.edition = edition.into_inner();
-        } else {
-            reader.wrong(&edition, "edition", &format!("one of {}", quoted(EDITIONS)));
-        }
+    let edition = |text: &str| EDITIONS.contains(&text).then(|| text.to_owned());
+    if let Some(edition) = reader.parsed(table, "edition", &format!("one of {}", quoted(EDITIONS)), edition) {
+        manifest.edition = edition;
     }
     manifest.version = reader.parsed(table, "version", "three numbers, such as `\"1.2.0\"`", |text| text.parse().ok());
 }
@@ -137,22 +131,10 @@ fn read_environments(
         let next = open.iter().find(|(_, table)| is_ready(table)).or_else(|| open.iter().next()).map(|(name, _)| *name);
         let Some((name, table)) = next.and_then(|name| open.remove_entry(name)) else { break };
         let base = reader.string(table, "base");
-        let start = match base.as_ref().map(|base| environments.get(base.get_ref())) {
-            Some(Some(known)) => known.clone(),
-            Some(None) => {
-                base.iter()
-                    .for_each(|base| reader.wrong(base, "base", "the name of an environment that exists and is not based on this one"));
-                common.clone()
-            }
-            None => common.clone(),
-        };
-        let environment = read_environment(
-            reader,
-            Environment { name: name.to_owned(), base: base.map(toml::Spanned::into_inner), ..start },
-            table,
-            rebinds,
-        );
-        environments.insert(name.to_owned(), environment);
+        let wanted = "the name of an environment that exists and is not based on this one";
+        let known = base.as_ref().and_then(|base| reader.or_wrong(environments.get(base.get_ref()), base, "base", wanted));
+        let start = Environment { name: name.to_owned(), base: base.map(toml::Spanned::into_inner), ..known.unwrap_or(&common).clone() };
+        environments.insert(name.to_owned(), read_environment(reader, start, table, rebinds));
     }
 }
 
@@ -263,13 +245,8 @@ fn read_secret(reader: &mut Reader<'_>, reference: &str, value: &Value<'_>) -> O
     let file = reader.string(table, "file").map(|v| SecretSource::File(v.into_inner()));
     let generate = reader.boolean(table, "generate").filter(|on| *on).map(|_| SecretSource::Generate);
     let mut sources = [env, file, generate].into_iter().flatten();
-    match (sources.next(), sources.next()) {
-        (Some(source), None) => Some(source),
-        _ => {
-            reader.wrong(value, reference, WANTED);
-            None
-        }
-    }
+    let only = sources.next().filter(|_| sources.next().is_none());
+    reader.or_wrong(only, value, reference, WANTED)
 }
 
 fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
@@ -281,15 +258,7 @@ fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
             reader.problems.push(problems::unknown_key(reader.place(key), name, "`[lints]`", &known));
             continue;
         };
-        let level = match value.get_ref().as_str() {
-            Some("deny") => LintLevel::Deny,
-            Some("warn") => LintLevel::Warn,
-            Some("allow") => LintLevel::Allow,
-            _ => {
-                reader.wrong(value, name, "`\"deny\"`, `\"warn\"` or `\"allow\"`");
-                continue;
-            }
-        };
+        let Some(level) = reader.level(value, name, [LintLevel::Deny, LintLevel::Warn, LintLevel::Allow]) else { continue };
         if code.severity == Severity::Error && level != LintLevel::Deny {
             reader.wrong(value, name, "`\"deny\"`, because errors cannot be turned off");
             continue;

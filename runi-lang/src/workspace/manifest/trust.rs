@@ -279,11 +279,7 @@ fn read_date(reader: &mut Reader<'_>, key: &str, value: &Value<'_>) -> Option<Da
         DeValue::Datetime(date) => date.to_string(),
         _ => String::new(),
     };
-    let date = text.parse().ok();
-    if date.is_none() {
-        reader.wrong(value, key, "a date, such as `2027-03-31`");
-    }
-    date
+    reader.or_wrong(text.parse().ok(), value, key, "a date, such as `2027-03-31`")
 }
 
 pub(super) fn read_policy(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Policy {

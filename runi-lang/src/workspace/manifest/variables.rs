@@ -94,11 +94,6 @@ fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Va
             return None;
         }
     };
-    match parse_literal(&text, &ty) {
-        Ok(text) => Some(Variable { ty, text }),
-        Err(why) => {
-            reader.wrong(value, name, &format!("a value of type `{ty}`: {why}"));
-            None
-        }
-    }
+    let text = parse_literal(&text, &ty).inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}"))).ok()?;
+    Some(Variable { ty, text })
 }
