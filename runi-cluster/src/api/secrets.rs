@@ -28,9 +28,9 @@ impl ClusterService {
             return Err(Status::invalid_argument("a secret has a herd and a name of letters, digits, `-`, `_` and `.`, and a value"));
         }
         self.0.require(&caller, Permission::WriteSecrets, &herd).await?;
-        self.0.barn.catch_up().await?;
-        let warnings = self.unknown_herds(&caller, std::slice::from_ref(&herd))?;
-        Ok(warnings.answer(self.0.set_secret(&herd, &name, &value, &caller.name, &caller.name).await?))
+        let secret = self.0.set_secret(&herd, &name, &value, &caller.name, &caller.name).await?;
+        // After a commit, this member knows all earlier changes without asking the others.
+        Ok(self.unknown_herds(&caller, std::slice::from_ref(&herd))?.answer(secret))
     }
 
     /// The secret, if the caller may change the secrets of its herd.
