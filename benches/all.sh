@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs benchmarks, and writes what they print to `benches/results`: `benches/all.sh [NAME...]`. Without names, it runs all, which takes an hour.
+# Runs benchmarks, and writes what they print to `benches/results`: `benches/all.sh [NAME...]`. Without names, it runs all, which takes half an hour.
 # Nothing else should run on the machine. It needs PostgreSQL, etcd, bubblewrap and `rustup target add wasm32-unknown-unknown`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
