@@ -112,7 +112,9 @@ fn prepare(barn: &Barn, deployments: &mut Deployments, now: i64) -> Result<Vec<P
     deployments.update(barn)?;
     // The order matters. If somebody else starts runs meanwhile, the revision of their state is outdated. A run that ends meanwhile is in both lists.
     let stored = barn.all(SCHEDULES)?;
-    let queue = if stored.is_empty() { Vec::new() } else { records::queue(barn)? };
+    // The first schedule has no state yet, but it must not overlook the runs of `runi apply`.
+    let has_schedule = |(deployment, _): &(Deployment, u64)| deployment.scenarios.values().any(|deployed| deployed.schedule.is_some());
+    let queue = if stored.is_empty() && !deployments.all.values().any(has_schedule) { Vec::new() } else { records::queue(barn)? };
     let mut ends = barn.all(ENDED)?;
     ends.sort_by_key(|end| end.revision);
     let mut ids = records::new_ids(barn, RUNS)?;
