@@ -180,7 +180,7 @@ impl Judge<'_> {
 /// The version bump that a change requires. Smaller than the rule's bump if this change breaks nothing.
 #[must_use]
 pub fn required_bump(change: &Change) -> Bump {
-    // Whom a workspace trusts changes nothing for those who use it.
+    // Other keys or another policy change nothing for the users of a workspace.
     if change.item.kind == ItemKind::Workspace && change.part == crate::settings::TRUST {
         return Bump::Patch;
     }

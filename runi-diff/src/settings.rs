@@ -11,7 +11,7 @@ use runi_lang::workspace::{Environment, Herd, herd, plugin};
 use runi_model::compatibility::rules::P004;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The part of a workspace that its keys and its policy are.
+/// The [`Change::part`] for changes of the keys and the policy of a workspace.
 pub(super) const TRUST: &str = "trust";
 
 /// A change for the workspace, and for each environment, plugin and herd, if its settings differ.

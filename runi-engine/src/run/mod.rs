@@ -237,7 +237,7 @@ fn run_batch(pipeline: &Pipeline, options: &RunOptions, stream: Result<Option<Ar
             attempt(pipeline, options, (start, stream.clone()), clock, &examples, &mut record, &mut journal)
         };
         match run(true) {
-            // Only reading tells whether a batch can be repeated.
+            // A run only finds out at its end that it cannot repeat a batch, so it starts again without this batch.
             Err(EngineError::RecordsGone { .. }) if stream.is_none() && options.stream.accepts_gaps => run(false),
             result => result,
         }

@@ -224,7 +224,7 @@ impl Start {
         Ok(PositionChange { start: self.id, found: self.found.clone(), refilled, is_idle, is_stream: false, next })
     }
 
-    /// Names rows of the batch of a table that this run has not read again.
+    /// Describes rows that a table has from its last batch, but that this run has not read again.
     fn missing(&self, ahead: &Ahead, added: &Read, searched: &BTreeSet<String>, counts: &BTreeMap<String, Counts>) -> Option<String> {
         let Ahead { loses_rows, batch, .. } = ahead;
         let mut files = batch.added.files.keys().filter(|name| !added.files.contains_key(*name) || self.read.has_lost_rows(name));
@@ -237,7 +237,8 @@ impl Start {
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its position from a table with another name. The table may move to another server.
+    /// Whether `since=COLUMN` has got its position from a table with another name. Only the last part of the path is compared, because a
+    /// table may move to another server.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode { since: Some(since), location, .. }) = source(pipeline, &input.name) else { return false };
         let is_same = |earlier: &String| earlier.rsplit('/').next() == place(pipeline, input).rsplit('/').next();
@@ -268,7 +269,7 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
 }
 
 /// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
-/// With `accepts_gaps`, the furthest table counts if there is no other way.
+/// If the tables have no common position and `accepts_gaps` is set, it returns that of the table with the most batches.
 pub(super) fn agree(
     tables: &mut Vec<Table<'_>>,
     can_go_back: bool,
@@ -324,7 +325,7 @@ pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<
     (!found.is_empty() && !lacking.is_empty()).then(|| format!("rows that other outputs have are left out of {}", quoted_list(&lacking)))
 }
 
-/// Orders tables by how much they have got.
+/// Orders tables by their number of batches.
 fn progress((_, position): &&Table<'_>) -> (bool, u64) {
     (position.id != NO_POSITION, position.stream.as_ref().map_or(position.number, |(_, after)| after.batches))
 }

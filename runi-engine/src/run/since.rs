@@ -30,7 +30,7 @@ pub(crate) struct Greatest {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) new: u64,
-    /// Those of them that the replaced batch can have.
+    /// How many of them are not after the position of the batch that the run replaces.
     pub(crate) repeated: u64,
 }
 

@@ -49,7 +49,7 @@ pub struct ReadBefore {
     root: PathBuf,
     /// The files that seemed to be newer than the run that has read them, but still have the same content.
     confirmed: Mutex<BTreeSet<String>>,
-    /// The files of a batch that the run replaces, as long as it is unknown whether they still have its rows.
+    /// The files of the batch that the run replaces. A file is removed from here when the run finds that it still has its rows.
     replaced: Mutex<BTreeMap<String, Seen>>,
 }
 

@@ -403,7 +403,7 @@ impl Source {
     }
 }
 
-/// These times are rounded up to seconds. `None` during this second, because another change would get the same time.
+/// When a file was last changed, rounded up to a second. It is `None` until then, because another change would get the same time.
 fn changed(file: &DataFile) -> Option<i64> {
     let changed = i64::try_from(file.changed_at()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()?;
     (!(0..=1_000_000).contains(&changed.saturating_sub(Now::new().0))).then_some(changed)
