@@ -30,6 +30,8 @@ pub enum GitError {
     },
     #[error("the short id `{revision}` is ambiguous")]
     AmbiguousRevision { revision: String, candidates: Vec<String> },
+    #[error("`{name}` is both a tag and a branch")]
+    TagAndBranch { name: String, branch: String },
     #[error("`{revision}` is {found}, not a commit")]
     NotACommit {
         revision: String,
@@ -97,7 +99,7 @@ impl GitError {
             Self::NoWorkingCopy { .. } | Self::NotLinked { .. } => &codes::NO_WORKING_COPY,
             Self::Unborn { .. } => &codes::UNBORN_BRANCH,
             Self::UnknownRevision { .. } => &codes::UNKNOWN_REVISION,
-            Self::AmbiguousRevision { .. } => &codes::AMBIGUOUS_REVISION,
+            Self::AmbiguousRevision { .. } | Self::TagAndBranch { .. } => &codes::AMBIGUOUS_REVISION,
             Self::NotACommit { .. } => &codes::NOT_A_COMMIT,
             Self::MissingHistory { .. } => &codes::MISSING_HISTORY,
             Self::UnrelatedHistories { .. } => &codes::UNRELATED_HISTORIES,
@@ -135,6 +137,7 @@ impl GitError {
                 None => "run `git branch --all` and `git tag` to list revisions, or `git fetch` to get new ones".to_owned(),
             },
             Self::AmbiguousRevision { candidates, .. } => format!("use more digits: {}", first_five(candidates)),
+            Self::TagAndBranch { name, branch } => format!("write `{branch}` or `refs/tags/{name}`"),
             Self::NotACommit { .. } => "name a commit, a branch or a tag".to_owned(),
             Self::MissingHistory { .. } => SHALLOW_CLONE_HELP.to_owned(),
             Self::UnrelatedHistories { .. } => "name the commit to compare with".to_owned(),
@@ -170,7 +173,7 @@ impl GitError {
     /// Whether the command line is wrong, not the repository.
     #[must_use]
     pub fn is_usage(&self) -> bool {
-        matches!(self, Self::UnknownRevision { .. } | Self::AmbiguousRevision { .. } | Self::NotACommit { .. })
+        matches!(self, Self::UnknownRevision { .. } | Self::AmbiguousRevision { .. } | Self::TagAndBranch { .. } | Self::NotACommit { .. })
     }
 
     /// The error as a diagnostic without a file.

@@ -59,6 +59,7 @@ impl Repository {
             if revision.is_empty() || revision.len() > MAX_LENGTH || revision.chars().any(char::is_control) {
                 return Err(unknown_revision(repo, revision));
             }
+            check_tag(repo, without_suffix(revision))?;
             let hint = Some(parse::ObjectKindHint::Committish);
             let spec = Spec::from_bstr(revision, repo, parse::Options { object_kind_hint: hint, ..parse::Options::default() })
                 .map_err(|error| explain_failure(repo, revision, &error))?;
@@ -156,15 +157,28 @@ impl Repository {
     }
 }
 
+/// The revision without suffixes such as `~3`.
+fn without_suffix(revision: &str) -> &str {
+    let end = revision.find(['~', '^', '@', ':']).filter(|end| *end > 0).unwrap_or(revision.len());
+    if revision.starts_with('@') { "HEAD" } else { revision.get(..end).unwrap_or(revision) }
+}
+
+/// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what a pull request is compared with.
+fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
+    let target = |full: &str| Some(repo.try_find_reference(full).ok()??.peel_to_id().ok()?.detach());
+    let Some(tagged) = target(&format!("refs/tags/{name}")) else { return Ok(()) };
+    let mut branches = ["heads", "remotes", "remotes/origin"].map(|kind| format!("refs/{kind}/{name}")).into_iter();
+    let branch = branches.find(|branch| target(branch).is_some_and(|id| id != tagged));
+    branch.map_or(Ok(()), |branch| Err(GitError::TagAndBranch { name: name.to_owned(), branch }))
+}
+
 /// Why a revision could not be resolved.
 fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -> GitError {
     if let Some(parse::Error::AmbiguousPrefix { candidates, .. }) = error.downcast_any_ref::<parse::Error>() {
         let candidates = candidates.iter().map(|(prefix, _)| prefix.to_string()).collect();
         return GitError::AmbiguousRevision { revision: revision.to_owned(), candidates };
     }
-    // The revision without suffixes such as `~3`.
-    let end = revision.find(['~', '^', '@', ':']).filter(|end| *end > 0).unwrap_or(revision.len());
-    let base = if revision.starts_with('@') { "HEAD" } else { revision.get(..end).unwrap_or(revision) };
+    let base = without_suffix(revision);
     if base == "HEAD"
         && let Ok(head) = repo.head()
         && head.is_unborn()
@@ -174,7 +188,7 @@ fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -
     if repo.rev_parse_single(base).is_err() {
         return unknown_revision(repo, base);
     }
-    if end < revision.len() && repo.is_shallow().unwrap_or_default() {
+    if base != revision && repo.is_shallow().unwrap_or_default() {
         return GitError::MissingHistory { what: format!("`{revision}`") };
     }
     GitError::UnknownRevision { revision: revision.to_owned(), similar: Vec::new(), is_shallow: false }
