@@ -125,7 +125,7 @@ impl Cluster {
         let mut removed = self.stored_accounts()?;
         removed.retain(|(name, account)| is_removed(name, account));
         for (name, _) in &removed {
-            removal = removal.remove(format!("{ACCOUNTS}{name}"));
+            removal = self.without_proposals(removal, name)?.remove(format!("{ACCOUNTS}{name}"));
         }
         self.without_tokens(removal, |token| removed.iter().any(|(name, _)| *name == token.account))
     }

@@ -167,6 +167,12 @@ impl Cluster {
         self.barn.commit(record_for(new.readers(), transaction, &new.by, new.action(VERBS[0]))?).await.map(drop)
     }
 
+    /// Also removes what an account has proposed, with its approvals.
+    pub(crate) fn without_proposals(&self, removal: Transaction, account: &str) -> Result<Transaction, BarnError> {
+        let proposals = self.stored_proposals()?.into_iter().filter(|proposal| proposal.by == account);
+        Ok(proposals.fold(removal, |removal, proposal| removal.remove(key(&proposal.id))))
+    }
+
     fn stored_proposals(&self) -> Result<Vec<Proposal>, BarnError> {
         self.barn.all(PROPOSALS)?.iter().map(from_json).collect()
     }

@@ -86,6 +86,9 @@ fn a_change_needs_the_approval_of_somebody_else() {
     }
     assert!(rows(&all, "accounts").contains("\"dev\"") && rows(&all, "roles").contains("approve:plans"));
     cluster.says(root, &["audit"], 0, all["audit_hash"].as_str().unwrap());
+    let last = propose(&["rollback"]);
+    cluster.text(root, &["auth", "remove", "olga"]);
+    cluster.expect("bob", root, &["approve", &last], 2, "no change");
     cluster.expect("bob", root, &["evidence", "--framework", "soc2"], 1, "only administrators");
     cluster.expect("dev", root, &["evidence", "--framework", "soc2", "--herd", "team"], 1, "`read:audit`");
     let (code, own) = cluster.run_as("bob", root, &["evidence", "--framework", "hipaa", "--herd", "team"]);
