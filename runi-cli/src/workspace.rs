@@ -11,6 +11,7 @@ use runi_engine::run::{GivenSecret, RunOptions, SecretOrigin, SecretOrigins};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace};
 use runi_model::diagnostic::{Diagnostic, Severity, render};
+use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
 use runi_model::ir::{Format, Location, PLUGIN, POSTGRES, Pipeline, System};
 use runi_model::sql::SqlEngine;
@@ -91,6 +92,11 @@ pub(crate) fn select(
         }
         shell.status(Tone::Bad, "Stopped", "before any scenario was run; `runi check` shows all problems");
         return Ok((workspace, selected));
+    }
+    // These warnings are about rows that a run would remove, so they cannot wait for the next `runi check`.
+    let is_selected = |path: &str| selected.pipelines.iter().any(|pipeline| pipeline.origin.path == path);
+    for found in report.diagnostics.iter().filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.place.path)) {
+        diagnostic::print(std::slice::from_ref(found), &|path| report.sources.get(path).map(ToString::to_string), shell);
     }
     for draft in &selected.drafts {
         shell.note(&format!("`{draft}` has no sources and no sinks yet, so there is nothing to run"));

@@ -1,5 +1,6 @@
 //! Scenarios that work by hour, day or month. Their paths and values are complete only when they run.
 
+use super::column::{TracedColumn, find};
 use super::ctx::Ctx;
 use super::location::{Endpoint, Mode};
 use super::scenario::ScenarioChecker;
@@ -8,8 +9,8 @@ use crate::ast::Scenario;
 use crate::ast::Sql;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::connector_argument;
-use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows};
-use runi_model::interval::Interval;
+use runi_model::diagnostics::sinks::{local_day, overwritten_interval, overwritten_rows, shared_by_intervals};
+use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::schema::Column;
 use runi_model::sql::{Binding, Bindings, token_form};
 use runi_model::types::DataType;
@@ -50,6 +51,21 @@ pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endp
             "write the rows to a table, such as `type=delta`",
         )),
         _ => {}
+    }
+}
+
+/// Warns of `mode=replace` by columns whose values several intervals have in common.
+pub(crate) fn check_replaced(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, by: &[String], cols: &[TracedColumn], place: &Place) {
+    let (Some(unit), Some(location)) = (checker.scenario.interval.as_ref().map(|unit| unit.value), &endpoint.location) else { return };
+    let may_have_interval = |col: &TracedColumn| match col.column.ty {
+        DataType::Timestamp { .. } | DataType::Unknown => true,
+        DataType::Date => unit != IntervalUnit::Hour,
+        // A number or a text can stand for a time, too.
+        _ => !col.is_unchanged() || col.column.name.to_lowercase().contains(unit.as_str()),
+    };
+    let is_shared = !by.is_empty() && by.iter().all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
+    if endpoint.mode == Mode::Replace && is_shared && of_any_interval(&location.path) == location.path {
+        checker.ctx.emit(shared_by_intervals(place.clone(), unit.as_str(), by));
     }
 }
 

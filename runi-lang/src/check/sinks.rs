@@ -294,6 +294,7 @@ fn check_sink(
             add_referenced_rows(checker, &entry.binding.contract, &mut rows);
         }
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
+        interval::check_replaced(checker, &endpoint, mode.key(), &cols, &place);
         partition = write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         let format = endpoint.location.as_ref().map(|location| &location.format);
         let lacks_floats = matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());

@@ -75,7 +75,6 @@ pub fn sink_type(place: Place, contract: &str, column: &str, found: &DataType, w
         .with_help(conversion_help(column, wanted))
 }
 
-/// `format` has no type for the column.
 /// `unit` is that of the scenario's `@interval`.
 #[must_use]
 pub fn overwritten_interval(place: Place, unit: &str, path: &str) -> Diagnostic {
@@ -90,6 +89,14 @@ pub fn overwritten_rows(place: Place, path: &str) -> Diagnostic {
     Diagnostic::new(&OVERWRITTEN_INTERVAL, place, format!("each run would replace the rows of earlier ones in `{path}`"))
         .with_label("a source has `since=`, so a run only has new rows")
         .with_help("add the rows to a table: `type=delta, mode=append`")
+}
+
+/// `by` are the columns by which a sink finds the rows to replace.
+#[must_use]
+pub fn shared_by_intervals(place: Place, unit: &str, by: &[String]) -> Diagnostic {
+    Diagnostic::new(&PARTIAL_ROWS, place, format!("each {unit} would replace the rows of other {unit}s with the same {}", quoted_list(by)))
+        .with_label(format!("no column of `by=` or `partition=` has the {unit}"))
+        .with_help("write `mode=append`; or, if each run has all of these rows, write `partial-rows = \"allow\"` under `[lints]`")
 }
 
 /// `aggregate` is a column that is computed over many rows.
@@ -124,6 +131,7 @@ pub fn local_day(place: Place, column: &str, zone: &str, bound: &str) -> Diagnos
         .with_help(format!("write `at_time_zone(cast({bound} as timestamp), 'UTC')` instead of `{bound}`"))
 }
 
+/// `format` has no type for the column.
 #[must_use]
 pub fn unsupported_by_format(place: Place, column: &str, found: &DataType, format: &str) -> Diagnostic {
     let help = match found {
