@@ -395,6 +395,11 @@ Scenario: Load a day
     sql("drop table tests.copy")
     assert run_all() == 10
     assert sql("table tests.copy order by id") == sql("table tests.orders order by id")
+    # A table with a new name still knows the rows of each day.
+    sql("alter table tests.copy rename to renamed; update tests.orders set amount = 99 where id % 50 = 0")
+    space.write("features/days.dsl", scenario.replace("tests.copy", "tests.renamed"))
+    assert run_all() == 10
+    assert sql("table tests.renamed order by id") == sql("table tests.orders order by id")
 
 
 def contracts(args, root):

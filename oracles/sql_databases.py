@@ -175,6 +175,14 @@ def intervals(args, root):
     space.expect("select id from orders", ["1", "1"])
     space.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--again")
     space.expect("select id from orders order by id", ["1", "2"])
+    # A table with a new name still knows the rows of each day.
+    space.expect("alter table orders rename to renamed", [])
+    text = "  @interval(day)\n" + sinks("renamed", "contract=Order, mode=append")
+    for name, content in files(ORDER, scenario("Load", source, text)).items():
+        space.write(name, content)
+    space.write("in/2026-01-01.csv", "id,amount\n3,7\n")
+    space.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
+    space.expect("select id from renamed order by id", ["1", "3"])
 
 
 # Stands for `duckdb`. At the first commit, it runs `MEANWHILE`, and kills Runi. DuckDB is the first of the three systems to commit.

@@ -96,8 +96,9 @@ impl Load {
         }
         let target = table.shape(&self.changes)?;
         // Another machine may have run the same scenario since this one was killed.
-        let is_overtaken = table.state.last_of(table.session, &found.series)?.map(|last| last.number) != found.before_in_series;
-        let only_adds = self.changes.mode == WriteMode::Append && !found.replaces;
+        let appends = self.changes.mode == WriteMode::Append;
+        let is_overtaken = table.state.last_of(table.session, &found.series, appends)?.map(|last| last.number) != found.before_in_series;
+        let only_adds = appends && !found.replaces;
         if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
             return Err(refused("somebody else changed it while the run published"));
         }
@@ -123,7 +124,7 @@ impl Load {
             batch.check_mask_key(sink, state.position_id(session, MASK_KEY)?).map_err(refused)?;
             found.positions.push(Position::new(MASK_KEY.to_owned(), *id, &[]));
         }
-        let last = state.last_of(session, &found.series)?;
+        let last = state.last_of(session, &found.series, self.changes.mode == WriteMode::Append)?;
         found.before_in_series = last.as_ref().map(|last| last.number);
         let has_rows = has_row(session, name)?;
         let last = last.filter(|last| has_rows || last.rows == 0);

@@ -272,4 +272,5 @@ pub(super) fn refused(why: impl Into<String>) -> io::Error {
 
 /// Explains the error for a second row with the same key, without the key.
 pub(super) const DUPLICATE: &str = "two rows would have the same key in a unique index of the table; its collation may ignore case, accents or \
-                                    spaces at the end; use `mode=merge` to replace rows, or a binary collation to keep such keys apart";
+                                    spaces at the end; use `mode=merge` to replace rows, or a binary collation to keep such keys apart. \
+                                    If the `@key` has new fields, add them to the index";

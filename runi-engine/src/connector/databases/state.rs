@@ -1,6 +1,6 @@
 //! Runi's own tables in a database: the log of loads, the positions of sinks, and the notes of intervals.
 
-use super::session::{Session, has_row, number, texts};
+use super::session::{LOAD, Session, has_row, number, texts};
 use super::site::Address;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -71,11 +71,21 @@ impl Position {
 /// A row of the log.
 #[derive(Debug)]
 pub(super) struct Logged {
-    /// It counts the loads of one table.
+    /// It grows with each load of any table.
     pub(super) number: i64,
     /// Without those that were erased.
     pub(super) rows: i64,
     pub(super) identity: Option<BatchRecord>,
+}
+
+/// `from` continues a `select` of the log after that word.
+fn logged(session: &mut dyn Session, from: &str) -> io::Result<Vec<Logged>> {
+    let load = |[number, rows, inputs, scenario]: [String; 4]| Logged {
+        number: number.parse().unwrap_or_default(),
+        rows: rows.parse().unwrap_or_default(),
+        identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
+    };
+    Ok(texts(session, &format!("select number, row_count, inputs, scenario from {from}"))?.into_iter().map(load).collect())
 }
 
 /// What is stored about one table.
@@ -131,14 +141,22 @@ impl State {
         Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
     }
 
-    pub(super) fn last_of(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Logged>> {
-        let query =
-            format!("select number, row_count, inputs, scenario from {} order by number desc limit 1", self.rows(&self.loads, series));
-        Ok(texts(session, &query)?.into_iter().next().map(|[number, rows, inputs, scenario]| Logged {
-            number: number.parse().unwrap_or_default(),
-            rows: rows.parse().unwrap_or_default(),
-            identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
-        }))
+    /// The last load of a series. If the sink `appends`, the rows show their loads, also those from before the table was renamed or copied.
+    pub(super) fn last_of(&self, session: &mut dyn Session, series: &str, appends: bool) -> io::Result<Option<Logged>> {
+        let Self { loads, target, table, .. } = self;
+        let own = logged(session, &format!("{} order by number desc limit 1", self.rows(loads, series)))?.pop();
+        if own.is_some() || !appends {
+            return Ok(own);
+        }
+        let first = number(session, &format!("select min(number) from {loads} where target = {target}"))?.unwrap_or(i64::MAX);
+        let last = format!("select max(number) from {loads} where series = {} and number < {first} group by target", literal(series));
+        for load in logged(session, &format!("{loads} where series = {} and number in ({last}) order by number desc", literal(series)))? {
+            let count = number(session, &format!("select count(*) from {table} where {LOAD} = {}", load.number))?;
+            if count.is_some_and(|count| (1..=load.rows).contains(&count)) {
+                return Ok(Some(load));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether one of the loads after the number `after` has this ID.

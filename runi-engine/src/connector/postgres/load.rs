@@ -121,7 +121,7 @@ impl Load {
             batch.check_mask_key(&self.sink, stored).map_err(|why| EngineError::sink(&self.sink, why))?;
             self.positions.push(Position::new(MASK_KEY.to_owned(), &NewPosition { id, bytes: Default::default() }));
         }
-        let earlier = session.query(
+        let mut earlier = session.query(
             format!(
                 "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series in ($2, $3) \
                  order by number desc limit 1"
@@ -130,6 +130,15 @@ impl Load {
         )?;
         // Somebody may have emptied the table to load it again.
         let has_rows = !self.is_new && !session.query(format!("select from {} limit 1", self.table), &[])?.is_empty();
+        if earlier.is_empty() && has_rows && self.mode == WriteMode::Append && target.is_some_and(|target| target.takes_copy) {
+            // A table that was renamed has the rows of loads into a table that does not exist any more.
+            let query = format!(
+                "select number, rows, inputs, scenario from {STATE}.loads l where case when series <> $1 then false \
+                 when to_regclass(target) is null then exists (select from {} t where t.xmin = l.xmin) end order by number desc limit 1",
+                self.table
+            );
+            earlier = session.query(query, &[&self.series])?;
+        }
         let last = earlier.first().map(|row| {
             let earlier = Earlier { number: row.try_get("number")?, rows: row.try_get("rows")? };
             let batch = LastBatch {

@@ -226,6 +226,10 @@ pub(super) fn io_error(error: &Error) -> io::Error {
             let why = "another session has kept the table or its rows locked for 30 s; `pg_locks` shows which one";
             return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {LATER}"));
         }
+        &SqlState::UNIQUE_VIOLATION => {
+            let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them to this constraint";
+            return io::Error::new(ErrorKind::InvalidData, format!("{}; {next}", message(reported)));
+        }
         // The connection, a conflict with others, the resources or the state of the server. This may be over when the run is tried again.
         code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"].iter().any(|class| code.code().starts_with(class)) => {
             ErrorKind::Other
