@@ -65,6 +65,9 @@ impl<'a> Notes<'a> {
         let mut common: Option<BTreeMap<Interval, Done>> = None;
         for target in self.targets() {
             let notes = self.options.connectors.get(target.location)?.notes(&target)?;
+            if target.location.format == Format::Delta && !notes.is_empty() && !self.options.anew {
+                crate::sink::check_restores(&target)?;
+            }
             let mut found: Vec<(Interval, Done)> = notes.iter().filter_map(|note| parse(note)).collect();
             found.sort();
             // Of several notes, the map keeps the last one.

@@ -343,3 +343,16 @@ fn a_forged_journal_removes_only_files_of_partitions() {
     space.replace(&journal, "region=old/part-runi.csv", "region=old/theirs.csv");
     runi(&space, &["run", "read"]).exits(4).stderr_has(&["E0814", "theirs.csv"]);
 }
+
+#[test]
+fn a_directory_does_not_leave_out_the_files_of_hive() {
+    let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data")]);
+    space.write("data/README", "Rows.\n");
+    space.runi(&["run"]).exits(0);
+    space.write("data/000000_0", "id,name\n2,Bob\n");
+    space.runi(&["run"]).exits(1).stderr_has(&["`000000_0`", "`path=\"data/**/*\"`"]);
+    let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data/**/*")]);
+    space.write("data/000000_0", "id,name\n2,Bob\n");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/rows.csv"), "id,name\n2,Bob\n1,Ann\n");
+}

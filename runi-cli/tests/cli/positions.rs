@@ -346,6 +346,22 @@ fn a_batch_whose_rows_have_changed_is_not_replaced() {
 }
 
 #[test]
+fn a_late_row_does_not_hide_one_that_is_gone() {
+    for (rows, code, size) in [("7\n9", 1, 3), ("5\n7\n9", 0, 4)] {
+        let space = space();
+        space.replace("features/orders.dsl", "since=last", "since=id");
+        arrive(&space, 0);
+        run(&space);
+        space.write("in/1.csv", "id\n5\n9\n");
+        run(&space);
+        lose_commit(&space, "two");
+        space.write("in/1.csv", format!("id\n{rows}\n"));
+        space.runi(&["run"]).exits(code);
+        assert_eq!(space.table("out/one").len(), size);
+    }
+}
+
+#[test]
 fn the_position_of_a_column_never_goes_back() {
     let space = space();
     space.replace("features/orders.dsl", "since=last", "since=id");
@@ -365,7 +381,10 @@ fn the_position_of_a_column_is_not_used_for_another_table() {
     let sink = r#"@sink(type=delta, path="out/copy", contract=Order, mode=append)"#;
     space.write("features/copy.dsl", format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"));
     run(&space);
-    space.replace("features/copy.dsl", "out/one", "out/two");
+    space.replace("features/orders.dsl", "out/two", "other/one");
+    std::fs::create_dir(space.path("other")).unwrap();
+    std::fs::rename(space.path("out/two"), space.path("other/one")).unwrap();
+    space.replace("features/copy.dsl", "out/one", "other/one");
     space.runi(&["run"]).exits(1).stderr_has(&["is another table"]);
     space.runi(&["run", "copy", "--accept-gaps"]).exits(0);
     run(&space);

@@ -98,10 +98,8 @@ fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
     assert!(failed.stderr.contains("choose an earlier one"), "{}", failed.stderr);
 }
 
-/// Other programs do not know which runs have added the rows that they remove.
-#[test]
-fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
-    let space = space();
+/// Undoes the last day. Other programs do not know which runs have added the rows that they remove.
+fn restore_as_another_program(space: &Space) {
     let first = space.text("out/sales/_delta_log/00000000000000000003.json");
     let add = first.lines().find_map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap().get("add").cloned()).unwrap();
     let restored = format!(
@@ -110,6 +108,23 @@ fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
         serde_json::json!({ "remove": { "path": add["path"], "dataChange": true, "deletionTimestamp": 0 } })
     );
     space.write("out/sales/_delta_log/00000000000000000004.json", restored);
+}
+
+#[test]
+fn days_that_another_program_has_undone_are_not_taken_for_done() {
+    let space = space();
+    restore_as_another_program(&space);
+    let days = ["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04"];
+    space.runi(&days).exits(1).stderr_has(&["`runi table restore out/sales --to 2 --yes`"]);
+    runi(&space, &["table", "restore", "out/sales", "--to", "2", "--yes"]);
+    runi(&space, &days);
+    assert_eq!(total(&space), TOTAL);
+}
+
+#[test]
+fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
+    let space = space();
+    restore_as_another_program(&space);
     let day = ["run", "load-sales", "--start", "2026-01-04", "--end", "2026-01-04"];
     // Without the notes, only the log of the table knows what was done.
     std::fs::remove_dir_all(space.path("out/sales/_runi")).unwrap();

@@ -166,8 +166,7 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
             return Err(spec.bad_input(pattern, "is a Delta table, whose files also have rows that were deleted; write `type=delta`"));
         }
         walk(&full, false, &mut paths)?;
-        let format = spec.location.format.record_format();
-        paths.retain(|path| format.has_file(&path.to_string_lossy()));
+        paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
     } else if full.is_file() {
         paths.push(full);
     } else if full.exists() {

@@ -6,7 +6,7 @@
 
 use super::RunOptions;
 use super::identity::{place, series};
-use super::since::{Counts, position_name};
+use super::since::{Buckets, Counts, position_name};
 use super::stream::State;
 use crate::connector::Target;
 use crate::error::EngineError;
@@ -43,7 +43,7 @@ pub(super) struct Position {
     searched: BTreeSet<String>,
     /// See [`Counts::new`], by the name of the position.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    counts: BTreeMap<String, u64>,
+    buckets: BTreeMap<String, Buckets>,
     /// The state of a stream before the batch, and after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stream: Option<(State, State)>,
@@ -203,7 +203,7 @@ impl Start {
             None
         } else {
             let before = self.read.confirmed_at(milliseconds(started));
-            let counts = counts.iter().map(|(name, counts)| (name.clone(), counts.new)).collect();
+            let buckets = counts.iter().map(|(name, counts)| (name.clone(), counts.new)).collect();
             Some(
                 Position {
                     id: new_id(),
@@ -213,7 +213,7 @@ impl Start {
                     before,
                     added,
                     searched,
-                    counts,
+                    buckets,
                     ..Position::default()
                 }
                 .to_new()?,
@@ -231,19 +231,20 @@ impl Start {
         if let Some(name) = files.next().or(batch.searched.difference(searched).next()) {
             return Some(format!("the rows from `{name}`"));
         }
-        let has_fewer = |name: &String| counts.get(name).map(|counts| counts.repeated) < batch.counts.get(name).copied();
+        let has_fewer = |name: &String| {
+            let repeated = counts.get(name).map(|counts| counts.repeated).unwrap_or_default();
+            batch.buckets.get(name).into_iter().flatten().zip(repeated).any(|(before, now)| now < *before)
+        };
         let (name, value) =
             batch.added.values.iter().find(|(name, _)| !added.values.contains_key(*name) || *loses_rows && has_fewer(name))?;
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its position from a table with another name. Only the last part of the path is compared, because a
-    /// table may move to another server.
+    /// Whether `since=COLUMN` has got its position from a table with another path.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode { since: Some(since), location, .. }) = source(pipeline, &input.name) else { return false };
-        let is_same = |earlier: &String| earlier.rsplit('/').next() == place(pipeline, input).rsplit('/').next();
         let has_position = self.read.read.values.contains_key(&position_name(&input.name, since)) && !self.searched.is_empty();
-        location.format.is_table() && has_position && !self.accepts_gaps && !self.searched.iter().any(is_same)
+        location.format.is_table() && has_position && !self.accepts_gaps && !self.searched.contains(place(pipeline, input))
     }
 
     /// What a run has read for the first time.

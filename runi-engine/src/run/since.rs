@@ -29,10 +29,13 @@ pub(crate) struct Greatest {
 /// How many valid rows are after the position at which a run starts. In the first run, rows without a value count, too.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
-    pub(crate) new: u64,
+    pub(crate) new: Buckets,
     /// How many of them are not after the position of the batch that the run replaces.
-    pub(crate) repeated: u64,
+    pub(crate) repeated: Buckets,
 }
+
+/// Rows are counted by a hash of their value. In a single count, a late row would hide one that is gone.
+pub(crate) type Buckets = [u64; 32];
 
 const CONTEXT: &str = "cannot find the newest row";
 
@@ -49,8 +52,10 @@ impl Greatest {
         let numbers = numbers.as_primitive::<Int64Type>();
         let [start, replaced] = self.positions.each_ref().map(|position| number(position.as_ref()?, column.data_type()));
         for value in numbers.iter().filter(|value| *value > start || self.positions[0].is_none()) {
-            self.counts.new += 1;
-            self.counts.repeated += u64::from(value <= replaced);
+            // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Positions store the counts, so it must not change.
+            let bucket = (value.unwrap_or(0).cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 59) as usize;
+            self.counts.new[bucket] += 1;
+            self.counts.repeated[bucket] += u64::from(value <= replaced);
         }
         // A position never goes back, also if the source has lost its newest rows.
         if let Some(greatest) = max(numbers).filter(|greatest| Some(*greatest) > start)

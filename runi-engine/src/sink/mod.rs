@@ -61,7 +61,7 @@ use std::sync::atomic::AtomicBool;
 pub use batch::{Batch, NO_POSITION, NewPosition, PositionChange};
 pub(crate) use batch::{Decision, LastBatch, TableState};
 pub use claim::Claims;
-pub(crate) use delta::{Compaction, forget_position, stored_position};
+pub(crate) use delta::{Compaction, check_restores, forget_position, stored_position};
 pub use delta::{ExistingTable, TableChange, TableVersion, Task};
 pub(crate) use journal::is_publishing;
 pub use journal::{PublishJournal, Recovered, Unfinished, recover};

@@ -50,6 +50,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use runi_model::contract::Contract;
 use runi_model::ir::{Compression, Csv, Format, Location};
 use runi_model::schema::Column;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
@@ -77,6 +78,25 @@ impl SourceSpec<'_> {
     /// The error for a file that cannot be read. `message` continues the sentence after the name of the file: "is not UTF-8".
     pub fn bad_input(&self, file: &str, message: impl Into<String>) -> EngineError {
         EngineError::BadInput { source_name: self.name.to_owned(), file: file.to_owned(), message: message.into() }
+    }
+
+    /// The files below a directory that have the extension of the format.
+    ///
+    /// # Errors
+    /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have. Its rows would be left out.
+    pub(crate) fn files_of_directory<T>(&self, mut files: Vec<T>, path: fn(&T) -> Cow<'_, str>) -> Result<Vec<T>, EngineError> {
+        let format = self.location.format.record_format();
+        let is_data = |name: &str| !name.contains('.') && name.trim_start_matches("part-").starts_with(|c: char| c.is_ascii_digit());
+        for found in files.iter().map(path).filter(|found| !format.has_file(found)) {
+            if let Some(name) = found.rsplit(['/', '\\']).next().filter(|name| is_data(name)) {
+                let directory = self.location.path.trim_end_matches('/');
+                let message =
+                    format!("has the file `{name}` without an extension; read all files with `path=\"{directory}/**/*\"`, or move it");
+                return Err(self.bad_input(directory, message));
+            }
+        }
+        files.retain(|file| format.has_file(&path(file)));
+        Ok(files)
     }
 
     /// What is true for all rows that the scenario needs, and also for all rows with the same key. So a file or a partition without such rows

@@ -61,7 +61,9 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
             // As on a disk, a directory stands for all files of the format in it and below.
             Err(_) if is_bucket(address) => {
-                below()?.filter(|meta| spec.location.format.record_format().has_file(meta.location.as_ref())).collect()
+                // Some stores list a directory as an empty object.
+                let files = below()?.filter(|meta| meta.size > 0 || meta.location.extension().is_some());
+                spec.files_of_directory(files.collect(), |meta| meta.location.as_ref().into())?
             }
             Err(_) => Vec::new(),
         }

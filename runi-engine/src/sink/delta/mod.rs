@@ -25,6 +25,7 @@ mod widen;
 
 pub(crate) use compact::Compaction;
 pub(crate) use position::{forget_position, stored_position};
+pub(crate) use restore::check_restores;
 pub(super) use sink::open;
 pub(super) use step::TableStep;
 pub(super) use storage::{Placed, withdraw};

@@ -71,26 +71,37 @@ impl StagedPosition {
     }
 }
 
-/// See [`Connector::position`](crate::connector::Connector::position).
-pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
+/// Asks the table of a sink a question. `None` if the table does not exist.
+pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
+    target: &Target<'_>,
+    sink: &str,
+    question: impl FnOnce(DeltaTable) -> F + Send,
+) -> Result<Option<T>, EngineError> {
     let path = PathBuf::from(&target.location.path);
     let resolved = if address(&path).is_some() { Ok(path.clone()) } else { target.root.join(&path).canonicalize() };
     let Some(path) = if_found(resolved).map_err(EngineError::io("read", &path))? else { return Ok(None) };
     let read = async {
         let Some(table) = load(&path).await? else { return Ok(None) };
+        question(table).await
+    };
+    let failed = |error| io_error(&error).map_or_else(|| EngineError::sink(sink, message(&error)), EngineError::io("read", &path));
+    block_on(ACCESS, read)?.map_err(failed)
+}
+
+/// See [`Connector::position`](crate::connector::Connector::position).
+pub(crate) fn stored_position(target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
+    let found = ask(target, sink, |table| async move {
         let positions = Positions::of(target.series);
         let id = positions.current(&table).await?;
         if id == NO_POSITION {
             return Ok(None);
         }
         let name = positions.file(id);
-        DeltaResult::Ok(Some(match table.log_store().object_store(None).get(&Path::from(&*name)).await {
+        Ok(Some(match table.log_store().object_store(None).get(&Path::from(&*name)).await {
             Err(ObjectStoreError::NotFound { .. }) => Err(name),
             found => Ok(found?.bytes().await?.to_vec()),
         }))
-    };
-    let failed = |error| io_error(&error).map_or_else(|| EngineError::sink(sink, message(&error)), EngineError::io("read", &path));
-    let found = block_on(ACCESS, read)?.map_err(failed)?;
+    })?;
     found.transpose().map_err(|name| {
         let why = format!(
             "the table lacks its file `{name}`, which tells what has been read; delete the tables of the scenario to load them anew"

@@ -2,10 +2,12 @@
 
 use super::commit::CommitError;
 use super::data_file::{add_action, file_id};
-use super::position::Positions;
+use super::position::{Positions, ask};
 use super::series::{Earlier, Marks, PREFIX, UNDONE, UPKEEP};
+use crate::connector::Target;
 use crate::deletion_vector::file_of;
 use crate::delta::actions;
+use crate::error::EngineError;
 use deltalake_core::kernel::{Add, Metadata, Remove, Transaction};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
@@ -78,12 +80,30 @@ pub(super) async fn is_undone(table: &DeltaTable, marks: &Marks, commit: Earlier
     if state.log_data().iter().filter(|file| is_own(&file.path())).count() >= commit.files {
         return Ok(false);
     }
-    let mut restored = Vec::new();
-    for version in (0..=state.version()).rev() {
+    Ok(restored_before(table, |entry| marks.has_commit(entry, commit.number)).await?.is_some())
+}
+
+/// Fails if another program has undone the last run. The notes of its interval would still say that it is done.
+pub(crate) fn check_restores(target: &Target<'_>) -> Result<(), EngineError> {
+    let is_own = |entry: &str| entry.contains("\"runi.run\"") || entry.contains(UPKEEP) && entry.contains("\"RESTORE\"");
+    let path = &target.location.path;
+    let Some(to) = ask(target, path, |table| async move { restored_before(&table, is_own).await })? else { return Ok(()) };
+    let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
+    let why = format!(
+        "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
+         again: `runi table restore {path} --to {version} --yes`"
+    );
+    Err(EngineError::sink(path, why))
+}
+
+/// Finds a restore that has undone the last entry for which `is_commit` holds. The result has its version, unless it went back to a time.
+async fn restored_before(table: &DeltaTable, is_commit: impl Fn(&str) -> bool) -> DeltaResult<Option<Option<u64>>> {
+    let mut restored: Vec<Option<u64>> = Vec::new();
+    for version in (0..=table.snapshot()?.version()).rev() {
         // The log may no longer have old entries.
         let Some(entry) = table.log_store().read_commit_entry(version).await? else { break };
-        if marks.has_commit(&String::from_utf8_lossy(&entry), commit.number) {
-            return Ok(restored.into_iter().any(|to: Option<u64>| to.is_none_or(|to| to < version)));
+        if is_commit(&String::from_utf8_lossy(&entry)) {
+            return Ok(restored.into_iter().find(|to| to.is_none_or(|to| to < version)));
         }
         for action in actions(&entry, version)? {
             if let Some(info) = action.get("commitInfo").filter(|info| info.get("operation").is_some_and(|name| name == "RESTORE")) {
@@ -92,7 +112,7 @@ pub(super) async fn is_undone(table: &DeltaTable, marks: &Marks, commit: Earlier
             }
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 fn files(state: &DeltaTableState) -> BTreeMap<String, Add> {
