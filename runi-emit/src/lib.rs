@@ -25,6 +25,7 @@ use runi_model::diagnostic::{Code, Severity};
 use runi_model::diagnostics::emit::REFUSED_INPUT;
 use runi_model::graph::Graph;
 use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
+use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 use std::fmt;
@@ -138,6 +139,11 @@ fn title(pipeline: &Pipeline) -> String {
 /// A step that only checks conditions.
 fn conditions(then: Vec<Condition>, on_fail: OnFail, bindings: &Bindings) -> RowsNode {
     RowsNode { input: NodeId(0), uses: None, bindings: bindings.clone(), when: Vec::new(), actions: Vec::new(), then, on_fail }
+}
+
+/// A schema in which each column can be null.
+fn nullable_schema<'a>(columns: impl Iterator<Item = (&'a str, &'a DataType)>) -> Schema {
+    Schema { columns: columns.map(|(name, ty)| Column { name: name.to_owned(), ty: ty.clone(), nullable: true }).collect() }
 }
 
 /// The name, and then the same with a number, for when it is taken.

@@ -64,21 +64,17 @@ impl Captured {
     #[must_use]
     pub fn quarantined(&self) -> Vec<QuarantinedRow> {
         let batches = self.sinks.get(INVALID).map(|(_, batches)| batches.as_slice()).unwrap_or_default();
-        let rows = |batch: &RecordBatch| -> Vec<QuarantinedRow> {
-            (0..batch.num_rows())
-                .map(|row| {
-                    let text = |name: &str| cell_texts(batch, name, row).into_iter().next();
-                    QuarantinedRow {
-                        stage: text("stage").unwrap_or_default(),
-                        source: text("source"),
-                        row: text("row").and_then(|row| row.parse().ok()),
-                        rules: cell_texts(batch, "rules", row),
-                        errors: cell_texts(batch, "errors", row),
-                    }
-                })
-                .collect()
+        let read = |batch: &RecordBatch, row: usize| {
+            let text = |name: &str| cell_texts(batch, name, row).into_iter().next();
+            QuarantinedRow {
+                stage: text("stage").unwrap_or_default(),
+                source: text("source"),
+                row: text("row").and_then(|row| row.parse().ok()),
+                rules: cell_texts(batch, "rules", row),
+                errors: cell_texts(batch, "errors", row),
+            }
         };
-        batches.iter().flat_map(rows).collect()
+        batches.iter().flat_map(|batch| (0..batch.num_rows()).map(move |row| read(batch, row))).collect()
     }
 }
 

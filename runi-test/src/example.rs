@@ -15,6 +15,7 @@ use runi_lang::ast::{
 use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
+use runi_model::diagnostic::TextRange;
 use runi_model::ir::{ContractBinding, GoldenMode, Location, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_model::text::quoted;
@@ -93,16 +94,19 @@ impl StepInput {
     }
 }
 
+/// The name of each table parameter of a step, and that of its contract.
+pub(crate) fn table_parameters(step: &StepDef) -> impl Iterator<Item = (&Spanned<String>, &String)> {
+    step.params.iter().filter_map(|param| if let ParamType::Table(name) = &param.ty.value { Some((&param.name, name)) } else { None })
+}
+
+/// The argument `name=value`.
+fn argument(name: &str, value: &str, range: TextRange) -> Arg {
+    Arg { name: Some(Spanned::new(name.to_owned(), range)), value: Spanned::new(ArgValue::Word(value.to_owned()), range) }
+}
+
 /// The arguments of a step's example, and its inputs: one for each table parameter, or else the rows on which the step works.
 fn step_inputs(step: &StepDef, example: &Examples, lookup: &dyn Lookup) -> Result<(Args, Vec<StepInput>), String> {
-    let params: Vec<(&Spanned<String>, &String)> = step
-        .params
-        .iter()
-        .filter_map(|param| match &param.ty.value {
-            ParamType::Table(contract) => Some((&param.name, contract)),
-            _ => None,
-        })
-        .collect();
+    let params: Vec<_> = table_parameters(step).collect();
     if params.is_empty() {
         let rows = example.input.first().map(to_table).unwrap_or_default();
         let (args, columns) = column_arguments(step, example, &rows)?;
@@ -118,7 +122,7 @@ fn step_inputs(step: &StepDef, example: &Examples, lookup: &dyn Lookup) -> Resul
         let mut contract = Contract { classification: None, ..known.binding.contract.clone() };
         contract.fields.iter_mut().for_each(|field| field.sensitivity = Sensitivity::default());
         args.items.retain(|arg| arg.name.as_ref().is_none_or(|name| name.value != param.value));
-        args.items.push(Arg { name: Some((*param).clone()), value: Spanned::new(ArgValue::Word(param.value.clone()), param.range) });
+        args.items.push(argument(&param.value, &param.value, param.range));
         inputs.push(StepInput::new(&param.value, contract, known.path, to_table(table)));
     }
     let mut names = example.input.iter().filter_map(|table| table.name.as_ref());
@@ -230,10 +234,7 @@ fn column_arguments(step: &StepDef, example: &Examples, rows: &Table) -> Result<
             },
         };
         if args.named(name).is_none() {
-            args.items.push(Arg {
-                name: Some(Spanned::new(name.clone(), param.name.range)),
-                value: Spanned::new(ArgValue::Word(column.clone()), param.name.range),
-            });
+            args.items.push(argument(name, &column, param.name.range));
         }
         columns.insert(column, ty.clone());
     }
@@ -259,10 +260,7 @@ fn rows_contract(step: &StepDef, rows: &Table, columns: &BTreeMap<String, DataTy
 /// A feature with one scenario that reads the inputs, applies the step, and writes the result.
 fn feature_with_step(step: &StepDef, example: &Examples, args: Args, inputs: &[StepInput]) -> FeatureFile {
     let range = example.range;
-    let word = |name: &str, value: &str| Arg {
-        name: Some(Spanned::new(name.to_owned(), range)),
-        value: Spanned::new(ArgValue::Word(value.to_owned()), range),
-    };
+    let word = |name: &str, value: &str| argument(name, value, range);
     let source = |input: &StepInput| ast::Source {
         name: Some(Spanned::new(input.name.clone(), range)),
         args: Args { items: vec![word("type", "csv"), word("path", "example.csv"), word("contract", &input.entry.binding.contract.name)] },

@@ -3,14 +3,16 @@
 //! A scenario counts as it is compiled, with its steps and contracts but without positions. So an edit of a comment, or of another scenario
 //! in the same file, touches nothing.
 
+use crate::example::table_parameters;
 use crate::properties::Intent;
 use crate::suite::{Definition, Suite, Test};
 use crate::synthetic::ingredients;
-use runi_lang::ast::{ParamType, StepDef};
+use runi_lang::ast::StepDef;
 use runi_lang::check::Lookup;
 use runi_lang::workspace::files::Stat;
 use runi_lang::workspace::{FileTree, Workspace, plugin};
 use runi_model::diagnostic::TextRange;
+use runi_model::glob::is_glob;
 use runi_model::ir::{GoldenNode, Pipeline, SyntheticNode};
 use runi_model::name::MANIFEST;
 use serde_json::{Value, json};
@@ -102,10 +104,7 @@ impl Suite<'_> {
             body = body.replacen(part(text, example.range)?, "", 1);
         }
         let lookup = self.workspace.lookup();
-        let contracts = step.params.iter().filter_map(|param| match &param.ty.value {
-            ParamType::Table(name) => Some(lookup.contract(name).map(|entry| entry.binding.hash.clone())),
-            _ => None,
-        });
+        let contracts = table_parameters(step).map(|(_, name)| lookup.contract(name).map(|entry| entry.binding.hash.clone()));
         let functions = plugin::called_in(&self.workspace.environment().plugins, [body.as_str()].into_iter());
         Some(json!([body.trim_end(), contracts.collect::<Vec<_>>(), functions]))
     }
@@ -126,9 +125,8 @@ fn start_of(workspace: &Workspace, path: &str) -> Option<String> {
     if Path::new(inside).has_root() {
         return None;
     }
-    let is_pattern = |name: &str| name.contains(['*', '?', '[', '{']);
-    let is_literal = !is_pattern(inside) || workspace.tree().stat(inside).is_some();
-    let fixed = inside.split('/').filter(|name| !matches!(*name, "" | ".")).take_while(|name| is_literal || !is_pattern(name));
+    let is_literal = !is_glob(inside) || workspace.tree().stat(inside).is_some();
+    let fixed = inside.split('/').filter(|name| !matches!(*name, "" | ".")).take_while(|name| is_literal || !is_glob(name));
     Some(fixed.collect::<Vec<_>>().join("/"))
 }
 

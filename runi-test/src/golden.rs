@@ -14,7 +14,7 @@ use crate::case::{Case, Expected};
 use crate::diff::{Scope, TableDiff, canonical_texts, compare_in_mode};
 use crate::report::{Outcome, row_text};
 use crate::synthetic::Rejected;
-use crate::table::{Row, Table, TableError};
+use crate::table::{Row, Table, TableError, extension};
 use arrow::datatypes::SchemaRef;
 use output::{Output, output};
 use runi_engine::source::shapes::detect_text;
@@ -35,7 +35,7 @@ pub(crate) fn case(pipeline: &Pipeline, golden: &GoldenNode, generated: Option<(
         let mut input = location(path, declared)?;
         // People write inputs in an editor, and other goldens write them too.
         input.shape.encoding.take_if(|_| is_utf8(&root.join(path)));
-        input.shape.root.take_if(|_| Path::new(path).extension().is_some_and(|extension| extension == "jsonl"));
+        input.shape.root.take_if(|_| extension(path) == Some("jsonl"));
         inputs.locations.insert(view.clone(), input);
     }
     if let Some((path, sink)) = golden.before.as_ref().zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink)) {
@@ -73,12 +73,9 @@ pub(crate) fn judge(golden: &GoldenNode, captured: &Captured, root: &Path) -> Re
     if expected.columns.is_empty() && expected.rows.is_empty() {
         // A JSON file without rows has no column names, but a CSV file has.
         let rows = batches[0].num_rows();
-        if problem.is_none() && (rows > 0 || is_csv(path)) {
-            let message = format!(
-                "the file is empty, but `{}` has {}",
-                golden.sink,
-                if rows > 0 { plural(rows as u64, "row") } else { "columns".to_owned() }
-            );
+        if problem.is_none() && (rows > 0 || extension(path) == Some("csv")) {
+            let content = if rows > 0 { plural(rows as u64, "row") } else { "columns".to_owned() };
+            let message = format!("the file is empty, but `{}` has {content}", golden.sink);
             problem = Some(Problem::new(&EMPTY, path, None, message, UPDATE));
         }
         expected.columns = schema.fields().iter().map(|field| field.name().clone()).collect();
@@ -120,14 +117,10 @@ fn other_schema(golden: &GoldenNode, diff: &TableDiff, expected: &Table, lines: 
     Some(Problem::new(&OTHER_SCHEMA, path, line, message, CORRECT))
 }
 
-fn is_csv(path: &str) -> bool {
-    Path::new(path).extension().is_some_and(|extension| extension == "csv")
-}
-
 /// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
 fn line_of_column(table: &Table, lines: &[usize], path: &str, name: &str) -> Option<usize> {
     let row = table.position(name).and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
-    if is_csv(path) { Some(1) } else { lines.get(row.unwrap_or(0)).copied() }
+    if extension(path) == Some("csv") { Some(1) } else { lines.get(row.unwrap_or(0)).copied() }
 }
 
 /// The primary key in the contract of a sink, or else other unique columns.

@@ -51,6 +51,16 @@ pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
     if let NodeKind::Source(source) = &node.kind { source.contract.as_ref() } else { node.contract.as_ref() }
 }
 
+pub(crate) fn contract_of_mut(node: &mut Node) -> Option<&mut Arc<ContractBinding>> {
+    if let NodeKind::Source(source) = &mut node.kind { source.contract.as_mut() } else { node.contract.as_mut() }
+}
+
+/// The contracts of the sources, the steps and the sinks. They keep their hashes.
+pub(crate) fn contracts_mut(pipeline: &mut Pipeline) -> impl Iterator<Item = &mut Contract> {
+    let of_sinks = pipeline.sinks.iter_mut().filter_map(|sink| sink.contract.as_mut());
+    pipeline.nodes.iter_mut().filter_map(contract_of_mut).chain(of_sinks).map(|binding| &mut Arc::make_mut(binding).contract)
+}
+
 /// The sources that read what a sink held before the run.
 pub(crate) fn readers<'p>(pipeline: &'p Pipeline, sink: &'p SinkNode) -> impl Iterator<Item = &'p Node> {
     pipeline.sources().filter(|(_, source)| source.previous && source.location.path == sink.location.path).map(|(node, _)| node)

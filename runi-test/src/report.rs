@@ -108,9 +108,7 @@ impl TestResult {
             Outcome::Passed | Outcome::Updated => {}
             Outcome::Held { notes } => write_findings(&mut out, &[], notes),
             Outcome::Violated { findings, notes } => write_findings(&mut out, findings, notes),
-            Outcome::Broken { message } => {
-                line(&mut out, format_args!("         {message}"));
-            }
+            Outcome::Broken { message } => line(&mut out, format_args!("         {message}")),
             Outcome::Failed { differences, quarantined } => {
                 differences.iter().for_each(|(sink, diff)| write_diff(&mut out, sink, diff, self.kind == "golden", shown));
                 write_quarantined(&mut out, quarantined);

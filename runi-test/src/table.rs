@@ -71,6 +71,13 @@ impl Table {
         self.columns.iter().position(|column| column == name)
     }
 
+    /// A table with the columns `names`, in their order. One that this table lacks has only nulls.
+    pub(crate) fn select<'n>(&self, names: impl Iterator<Item = &'n String>) -> Self {
+        let (names, from): (Vec<&String>, Vec<Option<usize>>) = names.map(|name| (name, self.position(name))).unzip();
+        let cells = |row: &Row| -> Row { from.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
+        Self::new(names, self.rows.iter().map(cells).collect())
+    }
+
     /// The values of a column without nulls and repetitions, in the order of the rows.
     pub(crate) fn distinct(&self, at: usize) -> Vec<String> {
         let mut seen = HashSet::new();
@@ -132,10 +139,8 @@ impl Table {
         let (mut rows, mut lines) = (Vec::new(), Vec::new());
         for (line, record) in records {
             if record.len() != columns.len() {
-                return Err(content(
-                    line,
-                    format!("the row has {}, but the header has {}", plural(record.len() as u64, "cell"), columns.len()),
-                ));
+                let cells = plural(record.len() as u64, "cell");
+                return Err(content(line, format!("the row has {cells}, but the header has {}", columns.len())));
             }
             rows.push(record.into_iter().map(|(cell, quoted)| if cell.is_empty() && !quoted { None } else { Some(cell) }).collect());
             lines.push(line);
@@ -189,12 +194,9 @@ impl Table {
                 text.to_owned()
             }
         };
+        let cell = |cell: &Option<String>| cell.as_deref().map_or_else(|| null.to_owned(), quote);
         let mut lines = vec![self.columns.iter().map(|column| quote(column)).collect::<Vec<_>>().join(",")];
-        lines.extend(
-            self.rows
-                .iter()
-                .map(|row| row.iter().map(|cell| cell.as_deref().map_or_else(|| null.to_owned(), quote)).collect::<Vec<_>>().join(",")),
-        );
+        lines.extend(self.rows.iter().map(|row| row.iter().map(cell).collect::<Vec<_>>().join(",")));
         lines.join("\n") + "\n"
     }
 
@@ -247,7 +249,7 @@ impl Table {
     }
 }
 
-fn extension(path: &str) -> Option<&str> {
+pub(crate) fn extension(path: &str) -> Option<&str> {
     Path::new(path).extension()?.to_str()
 }
 

@@ -4,6 +4,7 @@ use super::{Dialect, ROW, csv_character, local_files, standard_type};
 use crate::Expressed;
 use crate::quote::{self, text};
 use runi_model::ir::{Compression, Format, Location};
+use runi_model::sql::literal;
 use runi_model::types::DataType;
 
 /// Makes `\copy` read each line as one cell.
@@ -11,11 +12,6 @@ const LINES: &str = r"format csv, delimiter E'\x01', quote E'\x02'";
 
 #[derive(Debug, Clone, Copy)]
 pub struct Postgres;
-
-/// The body of a function as a literal. Dollar quotes could end inside of a name or a text.
-fn body(code: &str) -> String {
-    format!("'{}'", code.replace('\'', "''"))
-}
 
 fn part(json: &str, key: &str, type_name: &str, nested: bool) -> String {
     if nested { format!("nullif({json} -> {key}, 'null')") } else { format!("cast({json} ->> {key} as {type_name})") }
@@ -143,8 +139,9 @@ impl Dialect for Postgres {
             "\ndeclare \"runi:null\" boolean;\nbegin\n  \"runi:null\" := ({value}) is null;\n  return false;\n\
              exception when data_exception then\n  return true;\nend"
         );
+        // The body is a literal, because dollar quotes could end inside of a name or a text.
         let definition =
-            format!("create function {function}({}) returns boolean language plpgsql as {};", parameters.join(", "), body(&code));
+            format!("create function {function}({}) returns boolean language plpgsql as {};", parameters.join(", "), literal(&code));
         (Some(definition), format!("{function}({})", arguments.join(", ")))
     }
 

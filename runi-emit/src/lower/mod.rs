@@ -19,7 +19,7 @@ use crate::translate::{Scope, Seen};
 use crate::{Expressed, Gap};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::OnFail;
-use runi_model::ir::{NodeId, NodeKind, Pipeline, WriteMode};
+use runi_model::ir::{NodeId, Pipeline, WriteMode};
 use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
@@ -186,10 +186,7 @@ impl Lowering<'_> {
         self.sources()?;
         for node in &pipeline.nodes {
             self.gaps.at(&node.origin);
-            match &node.kind {
-                NodeKind::Source(_) => {}
-                NodeKind::Rows(_) | NodeKind::Query(_) => self.step(node)?,
-            }
+            self.step(node)?;
         }
         let mut outputs = Vec::new();
         for node in &pipeline.nodes {
@@ -277,10 +274,8 @@ impl Lowering<'_> {
     }
 
     fn record_of(&self, schema: &Schema, sensitive: &[String]) -> String {
-        self.record(
-            &schema.columns.iter().map(|it| (it.name.as_str(), cells::shown(&name(&it.name), &it.ty, false))).collect::<Vec<_>>(),
-            sensitive,
-        )
+        let values = schema.columns.iter().map(|column| (column.name.as_str(), cells::shown(&name(&column.name), &column.ty, false)));
+        self.record(&values.collect::<Vec<_>>(), sensitive)
     }
 
     /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass become the view `rows.name`, which is

@@ -5,11 +5,11 @@ use super::{DELETED, Layers, Lowering, Output, OutputColumn, Rows, table_at};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{Scope, Seen, cast, is_float};
-use crate::{Expressed, conditions};
+use crate::{Expressed, conditions, nullable_schema};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
-use runi_model::schema::{Column, Schema};
+use runi_model::schema::Schema;
 
 /// The columns of the quarantine, with their types.
 const QUARANTINE: [(&str, &str); 6] =
@@ -60,13 +60,7 @@ impl<'a> Lowering<'a> {
         let stage = format!("sink:{}", sink.name);
         self.comment(format!("Sink {}: {}", sink.name, sink.location.path));
         self.settings(sink)?;
-        let schema = Schema {
-            columns: sink
-                .columns
-                .iter()
-                .map(|column| Column { name: column.name.clone(), ty: column.ty.clone(), nullable: true })
-                .collect(),
-        };
+        let schema = nullable_schema(sink.columns.iter().map(|column| (column.name.as_str(), &column.ty)));
         self.check_columns(&schema)?;
         let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
         for column in &sink.columns {
@@ -87,11 +81,8 @@ impl<'a> Lowering<'a> {
         let mut finite = Checks::default();
         for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
             if matches!(sink.location.format, Format::Json { .. }) && !column.mask.as_ref().is_some_and(Mask::hides_infinity) {
-                finite.add(
-                    format!("finite:{}", column.name),
-                    OnFail::Quarantine,
-                    &format!("{} in ('nan', 'inf', '-inf')", name(&column.name)),
-                );
+                let is_broken = format!("{} in ('nan', 'inf', '-inf')", name(&column.name));
+                finite.add(format!("finite:{}", column.name), OnFail::Quarantine, &is_broken);
             }
         }
         let columns = [rows.columns(), vec![name(DELETED)]].concat();

@@ -5,7 +5,7 @@ use super::{Layers, Lowering, Rows, Value};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{Scope, Seen, bare};
-use crate::{Expressed, conditions};
+use crate::{Expressed, conditions, nullable_schema};
 use runi_engine::sql::resolved::{resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{Node, NodeKind, QueryNode, RowAction, RowsNode};
@@ -108,12 +108,7 @@ impl Lowering<'_> {
             views.push((called.clone(), rows.name));
         }
         let (relation, seen) = (resolve_query(query, &schemas)?, Seen::default());
-        let columns = node.schema.names().zip(&relation.columns).map(|(name, (_, ty))| Column {
-            name: name.to_owned(),
-            ty: ty.clone(),
-            nullable: true,
-        });
-        let schema = Schema { columns: columns.collect() };
+        let schema = nullable_schema(node.schema.names().zip(relation.columns.iter().map(|(_, ty)| ty)));
         self.check_columns(&schema)?;
         let names: Vec<String> = schema.names().map(str::to_owned).collect();
         let sql = Scope { views: &views, ..Scope::new(self.dialect, &[], &seen) }.query(&relation, &names)?;

@@ -22,10 +22,8 @@ impl Lowering<'_> {
                     self.require(format!("least({all}, {read}) * 1000000 <= {read} * {}", limit.ppm), &message);
                 }
                 if let Some(least) = quality.min_rows {
-                    self.require(
-                        format!("{} >= {least}", self.count("valid", source)),
-                        &format!("`{source}` has fewer than {least} valid rows"),
-                    );
+                    let valid = self.count("valid", source);
+                    self.require(format!("{valid} >= {least}"), &format!("`{source}` has fewer than {least} valid rows"));
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::Expressed;
 use crate::quote::one_line;
-use runi_model::types::{DataType, TimeUnit};
+use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
 /// As in `template/rustfmt.toml`.
@@ -136,13 +136,8 @@ pub(super) fn data_type(ty: &DataType) -> Expressed<Code> {
         DataType::Time => "Time64(Microsecond)".into(),
         DataType::Decimal { precision, scale: scale @ 0.. } => format!("decimal({precision}, {scale})").into(),
         DataType::Timestamp { unit, zone } if zone.as_deref().is_none_or(|zone| zone == "UTC") => {
-            let unit = match unit {
-                TimeUnit::Second => "Second",
-                TimeUnit::Millisecond => "Millisecond",
-                TimeUnit::Microsecond => "Microsecond",
-                TimeUnit::Nanosecond => "Nanosecond",
-            };
-            format!("{}_timestamp({unit})", if zone.is_some() { "utc" } else { "local" }).into()
+            // Arrow has the same names for the units.
+            format!("{}_timestamp({unit:?})", if zone.is_some() { "utc" } else { "local" }).into()
         }
         DataType::List(item) => Code::call("list", vec![data_type(item)?]),
         DataType::Struct(fields) => {

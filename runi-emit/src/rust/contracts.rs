@@ -4,11 +4,11 @@ use super::code::{self, Code, Names, text, texts};
 use super::sql::{expression, literal, name};
 use crate::quote::{self, one_line};
 use crate::translate::is_float;
-use crate::{Expressed, range_limit};
+use crate::{Expressed, nullable_schema, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::name::snake_case;
-use runi_model::schema::{Column, Schema};
+use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 
@@ -19,25 +19,19 @@ pub(super) struct Contracts {
     functions: Vec<(String, String, String)>,
 }
 
+/// The support module has the same names for them.
 pub(super) fn policy(on_fail: OnFail) -> Code {
-    match on_fail {
-        OnFail::Warn => "Warn",
-        OnFail::Quarantine => "Quarantine",
-        OnFail::Fail => "Fail",
-    }
-    .into()
+    format!("{on_fail:?}").into()
 }
 
 impl Contracts {
     /// The call of its function, for rows with the types of its fields, or else with those of `schema`.
     pub(super) fn of(&mut self, binding: &ContractBinding, schema: Option<&Schema>) -> Expressed<String> {
         let contract = &binding.contract;
-        let column = |field: &Field| Column {
-            name: field.name.clone(),
-            ty: schema.and_then(|schema| schema.get(&field.name)).map_or(&field.ty, |column| &column.ty).clone(),
-            nullable: true,
-        };
-        let schema = Schema { columns: contract.fields.iter().map(column).collect() };
+        let schema = nullable_schema(contract.fields.iter().map(|field| {
+            let column = schema.and_then(|schema| schema.get(&field.name));
+            (field.name.as_str(), column.map_or(&field.ty, |column| &column.ty))
+        }));
         let mut body = Code::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
         for (field, column) in contract.fields.iter().zip(&schema.columns) {
             body += &field_rules(contract, field, &column.ty)?;
@@ -49,10 +43,8 @@ impl Contracts {
         }
         for rule in &contract.rules {
             let condition = expression(&rule.sql, &schema, &Bindings::new(), Some(&DataType::Boolean))?.0;
-            body += &line(
-                "rule",
-                vec![text(&format!("rule:{}", rule.title)), text(&condition), policy(rule.on_fail.unwrap_or(contract.on_fail))],
-            );
+            let on_fail = policy(rule.on_fail.unwrap_or(contract.on_fail));
+            body += &line("rule", vec![text(&format!("rule:{}", rule.title)), text(&condition), on_fail]);
         }
         Ok(self.add(&format!("The contract {}.", contract.name), &snake_case(&contract.name), body))
     }

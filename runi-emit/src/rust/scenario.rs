@@ -6,7 +6,7 @@ use super::sinks::format;
 use super::sql::{self, expression};
 use crate::gaps::Gaps;
 use crate::quote::one_line;
-use crate::{Expressed, Gap, check_source};
+use crate::{Expressed, Gap, check_source, nullable_schema};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
@@ -92,11 +92,8 @@ impl Writer<'_> {
     }
 
     fn heading(&mut self, node: &Node, kind: &str, uses: Option<&str>) {
-        self.section(&format!(
-            "{kind} {}{}",
-            node.name,
-            uses.filter(|uses| *uses != node.name).map(|uses| format!(": {uses}")).unwrap_or_default()
-        ));
+        let uses = uses.filter(|uses| *uses != node.name).map(|uses| format!(": {uses}")).unwrap_or_default();
+        self.section(&format!("{kind} {}{uses}", node.name));
         let others: Vec<&str> = node.schema.names().filter(|name| !node.sensitive.iter().any(|own| own == name)).collect();
         if others.len() < node.sensitive.len() {
             self.call("run.sensitive_except", vec![text(&node.name), texts(others)]);
@@ -168,8 +165,8 @@ impl Writer<'_> {
         let relation = resolve_query(query, &schemas)?;
         let names: Vec<String> = node.schema.names().map(str::to_owned).collect();
         self.attempt("run.select", vec![text(&node.name), code::query(&sql::query(&relation, &names, &views)?)]);
-        let columns = names.into_iter().zip(relation.columns).map(|(name, (_, ty))| Column { name, ty, nullable: true });
-        let view = View { name: node.name.clone(), schema: Schema { columns: columns.collect() } };
+        let schema = nullable_schema(node.schema.names().zip(relation.columns.iter().map(|(_, ty)| ty)));
+        let view = View { name: node.name.clone(), schema };
         self.checked(view, &format!("{}:then", node.name), query.then.clone(), query.on_fail, &query.bindings)
     }
 

@@ -1,6 +1,6 @@
 //! The functions, aggregates and window functions that can be translated.
 
-use super::{Scope, cast, constant, is_float, is_nested, pattern, scale, times};
+use super::{PERIODS, Scope, cast, constant, is_float, is_nested, is_time, pattern, scale, times};
 use crate::{Expressed, quote};
 use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind};
 use runi_model::types::DataType;
@@ -30,7 +30,6 @@ impl Scope<'_> {
         };
         let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
-        let is_time = |value: &Scalar| matches!(value.ty, DataType::Date | DataType::Timestamp { .. });
         let type_name = self.dialect.type_name(ty)?;
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
@@ -63,13 +62,15 @@ impl Scope<'_> {
                 format!("{name}({}, {length}, {})", self.value(text)?, quote::text(fill.ok_or_else(refused)?))
             }
             ("repeat", [text, count]) => format!("repeat({}, {})", self.value(text)?, number(count).ok_or_else(refused)?.max(0)),
-            ("to_char", [time, format]) if is_time(time) => times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?,
-            ("to_date", [value]) if on_texts || is_time(value) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
+            ("to_char", [time, format]) if is_time(&time.ty) => {
+                times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?
+            }
+            ("to_date", [value]) if on_texts || is_time(&value.ty) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
             ("to_date", [text, format]) if on_texts => {
                 let text = self.value(text)?;
                 format!("runi_sql.parsed({}, {text})", times::date_in(self.dialect, &text, constant(format).ok_or_else(refused)?)?)
             }
-            ("date_bin", [length, time]) if is_time(time) => {
+            ("date_bin", [length, time]) if is_time(&time.ty) => {
                 let time = self.value(time)?;
                 self.typed(&constant(length).and_then(|length| times::bin(&time, length)).ok_or_else(refused)?, ty)?
             }
@@ -96,12 +97,10 @@ impl Scope<'_> {
             ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if on_texts => {
                 // DuckDB would also remove other kinds of spaces.
                 let set = set.first().map_or_else(|| Ok("' '".to_owned()), |set| self.scalar(set))?;
-                let side = if name == "btrim" {
-                    "both"
-                } else if name == "ltrim" {
-                    "leading"
-                } else {
-                    "trailing"
+                let side = match name {
+                    "btrim" => "both",
+                    "ltrim" => "leading",
+                    _ => "trailing",
                 };
                 format!("trim({side} {set} from {})", self.value(text)?)
             }
@@ -122,7 +121,7 @@ impl Scope<'_> {
                 let (text, index) = (self.value(text)?, number(index).filter(|index| *index != 0).ok_or_else(refused)?);
                 format!("case when {text} is not null then split_part({text}, {}, {index}) end", self.scalar(separator)?)
             }
-            ("date_part", [part, value]) if is_time(value) => {
+            ("date_part", [part, value]) if is_time(&value.ty) => {
                 let part = constant(part).map(str::to_lowercase).ok_or_else(refused)?;
                 let sql = format!("date_part({}, {})", quote::text(&part), self.scalar(value)?);
                 match part.as_str() {
@@ -133,9 +132,8 @@ impl Scope<'_> {
                     _ => return Err(format!("the part `{part}` of a time")),
                 }
             }
-            ("date_trunc", [part, value]) if is_time(value) => {
-                let known = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
-                constant(part).filter(|part| known.contains(&part.to_lowercase().as_str())).ok_or_else(refused)?;
+            ("date_trunc", [part, value]) if is_time(&value.ty) => {
+                constant(part).filter(|part| PERIODS.contains(&part.to_lowercase().as_str())).ok_or_else(refused)?;
                 self.typed(&plain(name)?, ty)?
             }
             ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,

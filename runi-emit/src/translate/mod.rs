@@ -10,6 +10,7 @@ mod times;
 
 pub(crate) use casts::{cast, literal};
 pub(crate) use pattern::matches;
+pub(crate) use select::{Clause, all_of, select_from};
 
 use crate::dialect::Dialect;
 use crate::{Expressed, quote};
@@ -20,6 +21,8 @@ use std::collections::BTreeSet;
 
 /// Some translations repeat an operand, so nested ones could grow without bounds.
 const MAX_LENGTH: usize = 1 << 20;
+/// The periods of `date_trunc`.
+pub(crate) const PERIODS: [&str; 8] = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
 
 /// What an expression can read.
 #[derive(Clone, Copy)]

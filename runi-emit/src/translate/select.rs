@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 
 /// The clauses in the order in which they apply.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Clause {
+pub(crate) enum Clause {
     #[default]
     Table,
     Join,
     Where,
     Group,
+    /// Only the crate needs it. In a script, `having` is a part of `Group`.
+    Having,
     Window,
     Columns,
     Distinct,
@@ -38,22 +40,26 @@ struct Select {
 
 impl Select {
     fn sql(&self, names: &[String]) -> String {
-        let clause = |word: &str, parts: &[String]| match parts {
-            [] => String::new(),
-            [one] => format!("\n{word} {}", bare(one)),
-            _ => format!("\n{word} {}", parts.join(" and ")),
-        };
+        let clause = |word: &str, parts: &[String]| if parts.is_empty() { String::new() } else { format!("\n{word} {}", all_of(parts)) };
         let items: Vec<String> = self.columns.iter().zip(names).map(|(sql, name)| item(bare(sql), name)).collect();
-        let items = if items.is_empty() { "1".to_owned() } else { items.join(",\n") };
-        let from = if self.from.is_empty() { String::new() } else { format!("\nfrom {}", self.from) };
         let (filters, having) = (clause("where", &self.filters), clause("having", &self.having));
-        format!(
-            "select{}\n{}{from}{filters}{}{having}{}",
-            if self.distinct { " distinct" } else { "" },
-            indented(&items),
-            self.group,
-            self.end
-        )
+        format!("{}{filters}{}{having}{}", select_from(self.distinct, &items, &self.from), self.group, self.end)
+    }
+}
+
+/// The start of a `select`. Both `items` and `from` may be empty.
+pub(crate) fn select_from(distinct: bool, items: &[String], from: &str) -> String {
+    let items = if items.is_empty() { "1".to_owned() } else { items.join(",\n") };
+    let from = if from.is_empty() { String::new() } else { format!("\nfrom {from}") };
+    format!("select{}\n{}{from}", if distinct { " distinct" } else { "" }, indented(&items))
+}
+
+/// Joins conditions with `and`.
+pub(crate) fn all_of(conditions: &[String]) -> String {
+    match conditions {
+        [] => "true".to_owned(),
+        [only] => bare(only).to_owned(),
+        _ => conditions.join(" and "),
     }
 }
 
@@ -194,11 +200,7 @@ impl Scope<'_> {
         }
         let (mut left, right) = (self.up_to(left, Clause::Join)?, self.up_to(right, Clause::Table)?);
         let columns = [left.columns.as_slice(), &right.columns].concat();
-        let on = match self.values(&columns, &all)?.as_slice() {
-            [] => "true".to_owned(),
-            [one] => bare(one).to_owned(),
-            all => all.join(" and "),
-        };
+        let on = all_of(&self.values(&columns, &all)?);
         let word = match kind {
             JoinKind::Inner => "join",
             JoinKind::Left => "left join",

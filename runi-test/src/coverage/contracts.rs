@@ -129,10 +129,8 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     }
     for (index, rule) in contract.rules.iter().enumerate() {
         let on_fail = rule.on_fail.unwrap_or(contract.on_fail);
-        found.push((
-            RuleInfo { id: "rule", title: rule.title.clone(), columns: Vec::new(), on_fail, bit: 0 },
-            vec![format!("rule/{index}")],
-        ));
+        let info = RuleInfo { id: "rule", title: rule.title.clone(), columns: Vec::new(), on_fail, bit: 0 };
+        found.push((info, vec![format!("rule/{index}")]));
     }
     found
 }

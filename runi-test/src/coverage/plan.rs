@@ -6,7 +6,7 @@
 use super::branches::{self, BRANCH};
 use super::{Item, Kind};
 use crate::capture::Captured;
-use crate::pipelines::definition;
+use crate::pipelines::{contracts_mut, definition};
 use crate::suite::Suite;
 use arrow::array::AsArray;
 use runi_lang::ast::{Action, Scenario, SinkRoute, Sql, StepBody, StepDef};
@@ -17,7 +17,6 @@ use runi_model::name::slug;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
-use std::sync::Arc;
 
 /// Where the number of rows of an item is found after a run.
 #[derive(Debug, Clone)]
@@ -137,14 +136,9 @@ impl Plan {
         let probes = self.probes.iter().filter(|probe| with_selects || !matches!(probe.kind, NodeKind::Query(_)));
         let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
         variant.nodes.extend(probes.zip(ids).map(|(probe, id)| Node { id, ..probe.clone() }));
-        let of_nodes = variant.nodes.iter_mut().filter_map(|node| match &mut node.kind {
-            NodeKind::Source(source) => source.contract.as_mut(),
-            _ => node.contract.as_mut(),
-        });
-        for binding in of_nodes.chain(variant.sinks.iter_mut().filter_map(|sink| sink.contract.as_mut())) {
-            let rules: Vec<Rule> =
-                self.rules.iter().filter(|(name, _)| *name == binding.contract.name).map(|(_, rule)| rule.clone()).collect();
-            Arc::make_mut(binding).contract.rules.extend(rules);
+        for contract in contracts_mut(&mut variant) {
+            let rules = self.rules.iter().filter(|(name, _)| *name == contract.name).map(|(_, rule)| rule.clone()).collect::<Vec<_>>();
+            contract.rules.extend(rules);
         }
         variant
     }
@@ -261,13 +255,8 @@ impl Plan {
                 self.counters.extend(items.into_iter().map(|item| (item, Counter::Impossible(node.name.clone()))));
                 continue;
             };
-            let query = QueryNode {
-                sql,
-                then: conditions(&quote_name(BRANCH), items.len()),
-                on_fail: OnFail::Warn,
-                min_group: None,
-                ..query.clone()
-            };
+            let then = conditions(&quote_name(BRANCH), items.len());
+            let query = QueryNode { sql, then, on_fail: OnFail::Warn, min_group: None, ..query.clone() };
             let schema = Schema { columns: vec![Column { name: BRANCH.to_owned(), ty: DataType::Int64, nullable: true }] };
             self.probe(Node { kind: NodeKind::Query(query), schema, sensitive: Vec::new(), ..node.clone() }, items);
         }

@@ -7,7 +7,7 @@ use crate::capture::CaptureError;
 use crate::diff::compare;
 use crate::limits::{read_output, run_limited};
 use crate::pipelines::{self, location};
-use crate::table::{Row, Table, TableError};
+use crate::table::{Table, TableError};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use runi_engine::error::EngineError;
@@ -58,9 +58,7 @@ impl Before {
         if let Some(cell) = diff.unreadable.first() {
             return Err(refuse(line(cell.row - 1), cell.to_string()));
         }
-        let given: Vec<Option<usize>> = sink.columns.iter().map(|column| table.position(&column.name)).collect();
-        let complete = |row: &Row| -> Row { given.iter().map(|at| row.get((*at)?).cloned().flatten()).collect() };
-        let rows = Table::new(sink.columns.iter().map(|column| &column.name), table.rows.iter().map(complete).collect());
+        let rows = table.select(sink.columns.iter().map(|column| &column.name));
         for (at, row) in rows.rows.iter().enumerate() {
             if let Some((column, _)) = sink.columns.iter().zip(row).find(|(column, cell)| !column.nullable && cell.is_none()) {
                 return Err(refuse(line(at), format!("`{}` has no value, but the table requires one", column.name)));

@@ -39,11 +39,8 @@ pub(super) fn output(golden: &GoldenNode, captured: &Captured) -> Result<Output,
     }
     let key = if mode.key.is_empty() { key } else { mode.key.clone() };
     let rows = all.project(&columns).and_then(|rows| if golden.before.is_some() { sorted(&rows, &key) } else { Ok(rows) });
-    Ok(Output {
-        rows: rows.map_err(|error| error.to_string())?,
-        key,
-        left_out: names.into_iter().filter(|name| !is_compared(name)).collect(),
-    })
+    let left_out = names.into_iter().filter(|name| !is_compared(name)).collect();
+    Ok(Output { rows: rows.map_err(|error| error.to_string())?, key, left_out })
 }
 
 /// One row for each count of each stage. Times, ids and digests are left out, because they vary.

@@ -4,7 +4,7 @@ use super::facts::{Facts, Typer};
 use super::scopes::{self, Scopes};
 use super::select::Views;
 use super::tokens::Tokens;
-use crate::pipelines::{contract_of, sink_columns};
+use crate::pipelines::{contract_of, contract_of_mut, sink_columns};
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkNode};
 use runi_model::schema::Schema;
@@ -71,13 +71,10 @@ impl Edit {
 /// The contract keeps its hash. Otherwise a golden of the quarantine would notice every change.
 fn contract_at(pipeline: &mut Pipeline, holder: Holder) -> Option<&mut Contract> {
     let binding = match holder {
-        Holder::Sink(at) => &mut pipeline.sinks.get_mut(at)?.contract,
-        Holder::Node(at) => match pipeline.nodes.get_mut(at)? {
-            Node { kind: NodeKind::Source(source), .. } => &mut source.contract,
-            Node { contract, .. } => contract,
-        },
+        Holder::Sink(at) => pipeline.sinks.get_mut(at)?.contract.as_mut(),
+        Holder::Node(at) => contract_of_mut(pipeline.nodes.get_mut(at)?),
     };
-    Some(&mut Arc::make_mut(binding.as_mut()?).contract)
+    Some(&mut Arc::make_mut(binding?).contract)
 }
 
 fn sql_at(pipeline: &mut Pipeline, slot: Slot) -> Option<&mut String> {

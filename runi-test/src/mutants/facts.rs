@@ -257,10 +257,8 @@ impl Facts {
                     let is_trimmed = sql.starts_with("trim(") && Tokens::new(sql).len() == 4;
                     // The expression would give the same value again.
                     if is_trimmed || typed.reads.iter().all(|(read, _)| !changes(action, read)) {
-                        next = next.promising(
-                            typer,
-                            &if is_trimmed { format!("{quoted} = trim({quoted})") } else { format!("{quoted} = ({sql}\n)") },
-                        );
+                        let same = if is_trimmed { format!("{quoted} = trim({quoted})") } else { format!("{quoted} = ({sql}\n)") };
+                        next = next.promising(typer, &same);
                     }
                 }
             }

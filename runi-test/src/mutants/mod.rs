@@ -180,26 +180,19 @@ impl<'a> Mutants<'a> {
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
             let shown = |tests: Vec<String>| Survivor::new(change, &suite.workspace.text(&change.path).unwrap_or_default(), tests);
             match verdict? {
-                Verdict::Caught => {
-                    report.counts.caught += 1;
-                    report.caught.push(shown(Vec::new()));
-                }
+                Verdict::Caught => report.caught.push(shown(Vec::new())),
                 Verdict::Untested => report.counts.untested += 1,
-                Verdict::Equivalent => {
-                    report.counts.equivalent += 1;
-                    report.equivalent.push(shown(Vec::new()));
-                }
-                Verdict::Invalid => {
-                    report.counts.invalid += 1;
-                    report.invalid.push(shown(Vec::new()));
-                }
+                Verdict::Equivalent => report.equivalent.push(shown(Vec::new())),
+                Verdict::Invalid => report.invalid.push(shown(Vec::new())),
                 Verdict::Survived(passed) => {
-                    report.counts.survived += 1;
                     let names = passed.iter().filter_map(|at| Some(tests.get(at)?.name.clone())).collect();
                     report.survivors.push(shown(names));
                 }
             }
         }
+        let [caught, survived, equivalent, invalid] =
+            [&report.caught, &report.survivors, &report.equivalent, &report.invalid].map(Vec::len);
+        report.counts = Counts { caught, survived, equivalent, invalid, ..report.counts };
         Ok(report)
     }
 }

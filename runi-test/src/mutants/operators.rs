@@ -85,14 +85,8 @@ struct Place<'p, 't> {
 impl Place<'_, '_> {
     fn replace(&mut self, operator: &'static str, span: &Span, replacement: impl Into<String>, harmless_if: Option<Claim>) {
         if !span.is_empty() {
-            self.patches.push(Patch {
-                operator,
-                at: self.at,
-                bytes: self.tokens.bytes(span),
-                replacement: replacement.into(),
-                harmless_if,
-                copies: Vec::new(),
-            });
+            let (bytes, replacement) = (self.tokens.bytes(span), replacement.into());
+            self.patches.push(Patch { operator, at: self.at, bytes, replacement, harmless_if, copies: Vec::new() });
         }
     }
 
@@ -299,12 +293,8 @@ impl Place<'_, '_> {
             self.replace("case", &(branch.start - 1..branch.end), "", Some(Claim::NeverFalse(format!("not ({condition})"))));
         }
         if let Some(otherwise) = parts.last().filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null") {
-            self.replace(
-                "case",
-                otherwise,
-                "null",
-                Some(Claim::Exhaustive(branches.into_iter().map(|(_, condition)| condition).collect())),
-            );
+            let conditions = branches.into_iter().map(|(_, condition)| condition).collect();
+            self.replace("case", otherwise, "null", Some(Claim::Exhaustive(conditions)));
         }
     }
 

@@ -108,11 +108,8 @@ impl<'s, 't> Select<'s, 't> {
         let has_value = self.is_grouped() && (argument == "*" || found.as_ref().is_some_and(|(_, typed)| !typed.nullable));
         let column = |ty, nullable| Facts::new(Schema { columns: vec![Column { name: name.clone(), ty, nullable }] });
         if function == "count" {
-            return Some(column(DataType::Int64, false).signed(
-                typer,
-                &name,
-                Some(if has_value { Sign::Positive } else { Sign::NotNegative }),
-            ));
+            let sign = if has_value { Sign::Positive } else { Sign::NotNegative };
+            return Some(column(DataType::Int64, false).signed(typer, &name, Some(sign)));
         }
         let (rows, typed) = found?;
         let argument = rows.local(argument);

@@ -55,17 +55,8 @@ impl<'s, 't> Select<'s, 't> {
             tokens.key(start) != "on" && groups.iter().all(|group| !matches!(tokens.key(group.start), "rollup" | "cube" | "grouping"));
         let items = tokens.split(&items, &[","]).iter().filter_map(|item| tokens.split(item, &["as"]).into_iter().next()).collect();
         let whole = start..tokens.end(start, |at| SET_OPERATIONS.contains(&tokens.key(at)) && tokens.before(at) != "*");
-        is_plain.then_some(Self {
-            tokens,
-            scopes,
-            views,
-            whole,
-            is_distinct,
-            items,
-            filter: (from.end + 1).min(filter)..filter,
-            from,
-            groups,
-        })
+        let filter = (from.end + 1).min(filter)..filter;
+        is_plain.then_some(Self { tokens, scopes, views, whole, is_distinct, items, from, filter, groups })
     }
 
     /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.

@@ -22,13 +22,8 @@ pub(super) fn one_of(column: &str, values: &[String]) -> String {
 /// The results of a span that is one `case`.
 fn results(tokens: &Tokens<'_>, span: &Span) -> Option<Vec<Span>> {
     let inside = tokens.inside(span.start).filter(|inside| tokens.key(span.start) == "case" && inside.end + 1 == span.end)?;
-    Some(
-        tokens
-            .split(&inside, &["when", "then", "else"])
-            .into_iter()
-            .filter(|part| matches!(tokens.before(part.start), "then" | "else"))
-            .collect(),
-    )
+    let parts = tokens.split(&inside, &["when", "then", "else"]);
+    Some(parts.into_iter().filter(|part| matches!(tokens.before(part.start), "then" | "else")).collect())
 }
 
 impl Facts {

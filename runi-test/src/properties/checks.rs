@@ -157,13 +157,8 @@ impl<'a> Checker<'a> {
             Property::Repeated => {
                 let second = self.run(tables)?;
                 let compare = |sink| {
-                    Breach::unless_equal(
-                        &codes::SECOND_RUN_DIFFERS,
-                        sink,
-                        &Output::of(&second, sink),
-                        &Output::of(first, sink),
-                        "in each run",
-                    )
+                    let (actual, expected) = (Output::of(&second, sink), Output::of(first, sink));
+                    Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &actual, &expected, "in each run")
                 };
                 Ok(self.sinks().filter_map(compare).collect())
             }
@@ -264,13 +259,8 @@ impl<'a> Checker<'a> {
             if eval_assertion(sql, &|_, _| Some(0)).ok() == Some(Some(true)) && eval_assertion(sql, &count).ok() == Some(Some(false)) {
                 let named = stages.iter().filter(|stage| sql.contains(&format!("({})", stage.name)));
                 let counts: String = named.map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row"))).collect();
-                breaches.push(Breach::new(
-                    &codes::UNACCOUNTED,
-                    "",
-                    title,
-                    &assert.origin,
-                    format!("the assertion \"{title}\" is false{counts}"),
-                ));
+                let message = format!("the assertion \"{title}\" is false{counts}");
+                breaches.push(Breach::new(&codes::UNACCOUNTED, "", title, &assert.origin, message));
             }
         }
         Ok(breaches)

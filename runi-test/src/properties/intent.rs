@@ -1,17 +1,17 @@
 //! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine rows on purpose.
 
 use super::sql::{Part, mentions, parts};
+use crate::pipelines::contracts_mut;
 use crate::rules::key_name;
 use crate::suite::Suite;
 use runi_lang::check::Lookup;
 use runi_model::contract::{Accept, Contract, Duplicates, OnFail};
-use runi_model::ir::{Condition, ContractBinding, Node, NodeKind, Pipeline, RowAction, RowsNode};
+use runi_model::ir::{Condition, Node, NodeKind, Pipeline, RowAction, RowsNode};
 use runi_model::name::slug;
 use runi_model::scalar::Date;
 use runi_model::sql::{Bindings, ColumnRef, Influence};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// What the author has written, and the pipeline does not contain.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -141,22 +141,17 @@ pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
 /// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the others.
 pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
     let relax = |policy: &mut OnFail| *policy = OnFail::Quarantine.min(*policy);
-    let relax_contract = |binding: &mut Option<Arc<ContractBinding>>| {
-        if let Some(binding) = binding {
-            let contract = &mut Arc::make_mut(binding).contract;
-            relax(&mut contract.on_fail);
-            policies(contract).into_iter().filter_map(|(_, policy)| policy.as_mut()).for_each(relax);
-        }
-    };
     let mut pipeline = pipeline.clone();
+    for contract in contracts_mut(&mut pipeline) {
+        relax(&mut contract.on_fail);
+        policies(contract).into_iter().filter_map(|(_, policy)| policy.as_mut()).for_each(relax);
+    }
     for node in &mut pipeline.nodes {
-        relax_contract(&mut node.contract);
         match &mut node.kind {
-            NodeKind::Source(source) => relax_contract(&mut source.contract),
+            NodeKind::Source(_) => {}
             NodeKind::Rows(rows) => relax(&mut rows.on_fail),
             NodeKind::Query(query) => relax(&mut query.on_fail),
         }
     }
-    pipeline.sinks.iter_mut().for_each(|sink| relax_contract(&mut sink.contract));
     pipeline
 }

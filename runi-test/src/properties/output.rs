@@ -30,17 +30,10 @@ pub(super) fn inputs(sources: &[Source], tables: &[Table], batch: usize) -> Resu
     Ok(inputs)
 }
 
-/// The columns of a table for which `keep` is true.
-pub(super) fn project(table: &Table, keep: impl Fn(&String) -> bool) -> Table {
-    let kept: Vec<usize> = (0..table.columns.len()).filter(|at| keep(&table.columns[*at])).collect();
-    let rows = table.rows.iter().map(|row| kept.iter().map(|at| row[*at].clone()).collect()).collect();
-    Table::new(kept.iter().map(|at| &table.columns[*at]), rows)
-}
-
 /// The columns that an example can contain.
 pub(super) fn printable(table: &Table) -> Table {
     let is_clean = |at: usize| table.rows.iter().all(|row| row[at].as_deref().is_none_or(is_printable));
-    project(table, |name| table.position(name).is_some_and(is_clean))
+    table.select(table.columns.iter().filter(|name| table.position(name).is_some_and(is_clean)))
 }
 
 /// The rows of a sink, without encrypted columns, which differ even for equal values.
@@ -59,7 +52,7 @@ impl Output {
     }
 
     pub(super) fn only(&self, keep: impl Fn(&String) -> bool) -> Self {
-        Self { table: project(&self.table, keep), floats: self.floats.clone() }
+        Self { table: self.table.select(self.table.columns.iter().filter(|name| keep(name))), floats: self.floats.clone() }
     }
 
     /// The other cells and the floats of each row.

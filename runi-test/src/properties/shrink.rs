@@ -1,6 +1,5 @@
 //! Makes tables smaller for as long as they still show something.
 
-use super::output::project;
 use super::source::{Cell, Source, fit, remove_orphans, size};
 use crate::fill::{ExampleSource, fill};
 use crate::table::Table;
@@ -11,26 +10,17 @@ const ATTEMPTS: usize = 250;
 
 /// Adds the columns that the tables omit, as an example does.
 pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>> {
-    let mut examples: Vec<ExampleSource<'_>> = sources
-        .iter()
-        .zip(tables)
-        .map(|(source, table)| ExampleSource { contract: Some(&source.contract), table: table.clone() })
-        .collect();
+    let contracts = sources.iter().map(|source| Some(&source.contract));
+    let mut examples: Vec<_> = contracts.zip(tables).map(|(contract, table)| ExampleSource { contract, table: table.clone() }).collect();
     fill(&mut examples).ok()?;
-    let in_order = |(source, ExampleSource { table, .. }): (&Source, ExampleSource<'_>)| {
-        let columns: Vec<String> = source.contract.fields.iter().map(|field| field.name.clone()).collect();
-        let from: Vec<usize> = columns.iter().filter_map(|name| table.position(name)).collect();
-        Table::new(columns, table.rows.iter().map(|row| from.iter().map(|at| row[*at].clone()).collect()).collect())
-    };
-    Some(sources.iter().zip(examples).map(in_order).collect())
+    let in_order =
+        |(source, example): (&Source, &ExampleSource<'_>)| example.table.select(source.contract.fields.iter().map(|field| &field.name));
+    Some(sources.iter().zip(&examples).map(in_order).collect())
 }
 
 fn broken(sources: &[Source], tables: &[Table]) -> Option<usize> {
-    sources
-        .iter()
-        .zip(filled(sources, tables)?)
-        .map(|(source, table)| Some(source.broken(&table.rows)?.iter().map(Vec::len).sum::<usize>()))
-        .sum()
+    let count = |(source, table): (&Source, Table)| Some(source.broken(&table.rows)?.iter().map(Vec::len).sum::<usize>());
+    sources.iter().zip(filled(sources, tables)?).map(count).sum()
 }
 
 struct Shrinker<'a, F> {
@@ -108,7 +98,7 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
         for number in 0..self.tables.len() {
             let cut = |tables: &mut Vec<Table>, range: std::ops::Range<usize>| {
                 let removed: Vec<String> = tables[number].columns[range].iter().filter(|name| !read.contains(*name)).cloned().collect();
-                tables[number] = project(&tables[number], |name| !removed.contains(name));
+                tables[number] = tables[number].select(tables[number].columns.iter().filter(|name| !removed.contains(name)));
                 !removed.is_empty() && !tables[number].columns.is_empty() && !tables[number].rows.is_empty()
             };
             self.remove(number, |table| table.columns.len(), cut);

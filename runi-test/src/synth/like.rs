@@ -193,10 +193,8 @@ impl Sample {
         let mut thinned = |batch: &RecordBatch, one_in: u64| {
             let first = self.seen;
             self.seen += batch.num_rows() as u64;
-            filter_record_batch(
-                batch,
-                &BooleanArray::from((first..self.seen).map(|row| below(derive(0, row), one_in) == 0).collect::<Vec<_>>()),
-            )
+            let kept: Vec<bool> = (first..self.seen).map(|row| below(derive(0, row), one_in) == 0).collect();
+            filter_record_batch(batch, &BooleanArray::from(kept))
         };
         self.batches.push(thinned(batch, self.one_in)?);
         if self.batches.iter().map(RecordBatch::num_rows).sum::<usize>() > SAMPLE {

@@ -2,7 +2,7 @@
 
 use super::{Scope, constant, is_float, is_time, number, typed};
 use crate::Expressed;
-use crate::translate::{bare, is_nested};
+use crate::translate::{PERIODS, bare, is_nested};
 use runi_engine::sql::resolved::{Aggregate, Scalar, SortKey};
 use runi_model::types::DataType;
 
@@ -11,7 +11,6 @@ const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length 
     ends_with exp greatest initcap isnan least left levenshtein ln log log10 log2 lower lpad ltrim make_date md5 octet_length pi power radians \
     regexp_count regexp_like repeat replace reverse right rpad rtrim signum sin split_part sqrt starts_with strpos substr tan to_char to_date \
     to_hex translate upper";
-const PERIODS: [&str; 8] = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
 
 pub(super) fn direction(key: &SortKey) -> &'static str {
     match (key.ascending, key.nulls_first) {

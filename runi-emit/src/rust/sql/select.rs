@@ -4,27 +4,11 @@ use super::functions::direction;
 use super::{Scope, name, parts, typed};
 use crate::Expressed;
 use crate::quote::indented;
-use crate::translate::{bare, chain};
+use crate::translate::{Clause, all_of, bare, chain, select_from};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-
-/// The clauses in the order in which they apply.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Clause {
-    #[default]
-    Table,
-    Join,
-    Where,
-    Group,
-    Having,
-    Window,
-    Columns,
-    Distinct,
-    Order,
-    Limit,
-}
 
 #[derive(Default)]
 struct Select {
@@ -45,9 +29,7 @@ impl Select {
             Ok(if is_column { sql.clone() } else { format!("{} as {own}", bare(sql)) })
         };
         let items = self.columns.iter().zip(names).map(item).collect::<Expressed<Vec<_>>>()?;
-        let items = if items.is_empty() { "1".to_owned() } else { items.join(",\n") };
-        let from = if self.from.is_empty() { String::new() } else { format!("\nfrom {}", self.from) };
-        Ok(format!("select{}\n{}{from}", if self.distinct { " distinct" } else { "" }, indented(&items)))
+        Ok(select_from(self.distinct, &items, &self.from))
     }
 
     fn with(self, last: Clause, clause: &str) -> Self {
@@ -188,11 +170,7 @@ impl Scope<'_> {
             [.., last] if last.can_fail => all.push(chain(&others, "and", |part| scope.scalar(part))?),
             _ => {}
         }
-        Ok(match all.as_slice() {
-            [] => "true".to_owned(),
-            [only] => bare(only).to_owned(),
-            _ => all.join(" and "),
-        })
+        Ok(all_of(&all))
     }
 
     fn select(&self, relation: &Relation) -> Expressed<Select> {
