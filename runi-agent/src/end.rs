@@ -21,6 +21,7 @@ const PROBLEMS: i32 = 1;
 const INTERRUPTED: i32 = 130;
 
 /// How a run has ended.
+#[derive(Default)]
 pub(crate) struct End {
     pub state: State,
     pub reason: String,
@@ -43,19 +44,7 @@ pub(crate) struct End {
 
 impl End {
     pub(crate) fn failed(reason: String) -> Self {
-        Self {
-            state: State::Failed,
-            reason,
-            cause: Cause::Error,
-            reported: None,
-            duration: Duration::ZERO,
-            usage: None,
-            record: String::new(),
-            examples: Vec::new(),
-            output: None,
-            has_lost_a_step: false,
-            is_lost: false,
-        }
+        Self { state: State::Failed, reason, cause: Cause::Error, ..Self::default() }
     }
 
     /// `output` is what the run has reported, and `memory` is its limit in bytes.

@@ -65,9 +65,7 @@ impl Limits {
     pub(crate) fn create(&self, slice: &str, resources: &Resources) -> io::Result<Groups> {
         let mut groups = Groups { paths: Vec::new(), memory: None, threads: None };
         for (controller, parent, is_unified) in &self.parents {
-            let path = parent.join(slice);
-            std::fs::create_dir_all(&path)?;
-            groups.add(path.clone());
+            let path = groups.add(parent.join(slice))?;
             let write = |file: &str, value: String| std::fs::write(path.join(file), value);
             match *controller {
                 "memory" => {
@@ -89,9 +87,7 @@ impl Limits {
         if resources.io > 0 {
             let refused = |reason: &str| io::Error::other(format!("this system does not limit how fast disks are used: {reason}"));
             let (parent, is_unified) = self.io.as_ref().map_err(|error| refused(error))?;
-            let path = parent.join(slice);
-            std::fs::create_dir_all(&path)?;
-            groups.add(path.clone());
+            let path = groups.add(parent.join(slice))?;
             limit_disks(&path, *is_unified, resources.io)?;
         }
         Ok(groups)
@@ -170,10 +166,13 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    fn add(&mut self, path: PathBuf) {
+    /// Creates a group. Several limits can have the same one.
+    fn add(&mut self, path: PathBuf) -> io::Result<PathBuf> {
+        std::fs::create_dir_all(&path)?;
         if !self.paths.contains(&path) {
-            self.paths.push(path);
+            self.paths.push(path.clone());
         }
+        Ok(path)
     }
 
     /// Whether the system has killed a process because it needed more memory than it may use.

@@ -61,8 +61,8 @@ impl Places {
         let Some(root) = allowed.first() else {
             return Err(format!("the agent has no data directory for the herd `{herd}`; {}", start(Path::new("DIR"))));
         };
-        // The file to show, and whether it can be changed, by the path in the slice.
-        let mut found: BTreeMap<PathBuf, (PathBuf, PathBuf, bool)> = BTreeMap::new();
+        // By the path in the slice.
+        let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
         let mut inputs = Vec::new();
         let mut add = |path: &Path, writable: bool| -> Result<(), String> {
             let target = normal(&root.join(path)).ok_or_else(|| format!("`{}` leaves the data directory", path.display()))?;
@@ -83,8 +83,8 @@ impl Places {
                 }
             }
             let path = target.strip_prefix(base).unwrap_or(&target).to_owned();
-            let entry = found.entry(target).or_insert_with(|| ((*base).to_owned(), path, writable));
-            entry.2 |= writable;
+            let mount = found.entry(target.clone()).or_insert(Mount { target, base: base.to_path_buf(), path, writable });
+            mount.writable |= writable;
             Ok(())
         };
         let is_local = |path: &&str| scheme(path).is_none();
@@ -94,9 +94,8 @@ impl Places {
             add(directory.unwrap_or_else(|| known_part(path)), false)?;
         }
         let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
-        for path in
-            pipeline.sinks.iter().map(|sink| sink.location.database_file().unwrap_or(&sink.location.path)).chain(alerts).filter(is_local)
-        {
+        let sinks = pipeline.sinks.iter().map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
+        for path in sinks.chain(alerts).filter(is_local) {
             let known = known_part(path);
             add(if known == Path::new(path) { known.parent().unwrap_or(Path::new("")) } else { known }, true)?;
         }
@@ -112,8 +111,7 @@ impl Places {
                 states.push(Mount { writable: false, ..state(root, "empty", base, "")? });
             }
         }
-        let mount = |(target, (base, path, writable)): (PathBuf, (PathBuf, PathBuf, bool))| Mount { target, base, path, writable };
-        Ok(Self { root: (*root).to_owned(), mounts: found.into_iter().map(mount).chain(states).collect(), untold: Vec::new(), inputs })
+        Ok(Self { root: (*root).to_owned(), mounts: found.into_values().chain(states).collect(), untold: Vec::new(), inputs })
     }
 
     /// The same for an erasure: the files of all scenarios of its herd. It has a state of its own, with theirs in it.

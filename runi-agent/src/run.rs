@@ -307,13 +307,11 @@ async fn wait(child: &mut Child, mut cancelled: watch::Receiver<bool>) -> Option
         Ok(_) = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
     }
     stop(child, false);
-    match tokio::time::timeout(GRACE, usage::ended(child)).await {
-        Ok(cpu) => cpu,
-        Err(_) => {
-            stop(child, true);
-            usage::ended(child).await
-        }
+    if let Ok(cpu) = tokio::time::timeout(GRACE, usage::ended(child)).await {
+        return cpu;
     }
+    stop(child, true);
+    usage::ended(child).await
 }
 
 #[cfg(unix)]

@@ -23,7 +23,7 @@ pub struct Catalog {
 }
 
 /// What a sink writes, or an input: what a source reads, if no sink of the workspace writes it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Dataset {
     pub id: String,
     pub herd: String,
@@ -202,20 +202,7 @@ impl Catalog {
         let herd = pipeline.herd_in(&self.workspace);
         let id = dataset_id(&self.workspace, &self.environment, &herd, place);
         *self.by_id.entry(id.clone()).or_insert_with(|| {
-            self.datasets.push(Dataset {
-                id,
-                herd,
-                place: place.to_owned(),
-                format: location.format.name(),
-                contract: None,
-                columns: Vec::new(),
-                writer: None,
-                readers: BTreeSet::new(),
-                moved: BTreeSet::new(),
-                is_temporary: false,
-                upstream: BTreeSet::new(),
-                downstream: BTreeSet::new(),
-            });
+            self.datasets.push(Dataset { id, herd, place: place.to_owned(), format: location.format.name(), ..Dataset::default() });
             self.datasets.len() - 1
         })
     }

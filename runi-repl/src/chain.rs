@@ -77,10 +77,8 @@ impl Chain {
         if !select.is_changed && name.is_none() {
             return Ok(select.clone());
         }
-        let (columns, from) = {
-            let plan = self.push(select, name)?;
-            (Columns::of(&plan.node), plan.node.name)
-        };
+        let node = self.push(select, name)?.node;
+        let (columns, from) = (Columns::of(&node), node.name);
         let order = match &select.order {
             Order::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => Order::Lost,
             order => order.clone(),
@@ -146,10 +144,8 @@ impl Chain {
         let manifest =
             format!("[workspace]\nname = \"session\"\n{}", self.catalog.plugins.iter().map(Installed::settings).collect::<String>());
         let texts = [("Runi.toml", &manifest), ("contracts/tables.contract", &contracts), (FEATURE, &feature)];
-        let files = texts
-            .into_iter()
-            .map(|(path, text)| (path.to_owned(), text.as_bytes()))
-            .chain(self.catalog.plugins.iter().flat_map(Installed::files));
+        let files = texts.into_iter().map(|(path, text)| (path.to_owned(), text.as_bytes()));
+        let files = files.chain(self.catalog.plugins.iter().flat_map(Installed::files));
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
         if let Some(error) = workspace.found().find(|found| found.is_error()) {

@@ -129,12 +129,8 @@ impl Session {
         let mut note = format!("step {} of {}: the {} `{name}`", at + 1, names.len(), entry.kind);
         if let Some(stage) = record.stages.iter().find(|stage| stage.name == view(&entry.node)) {
             let (read, passed) = (plural(stage.rows_in, "row"), number(stage.passed));
-            let _ = write!(
-                note,
-                " reads {read}; {passed} passed, {} filtered, {} invalid",
-                number(stage.filtered_rows()),
-                number(stage.quarantined)
-            );
+            let (filtered, invalid) = (number(stage.filtered_rows()), number(stage.quarantined));
+            let _ = write!(note, " reads {read}; {passed} passed, {filtered} filtered, {invalid} invalid");
         }
         let mut reply = self.reply(found.rows, &record);
         reply.notes.retain(|note| !matches!(note, Note::Warning(_)));

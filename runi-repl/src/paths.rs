@@ -5,8 +5,7 @@ use crate::chain::Chain;
 use crate::error::Error;
 use crate::select::{Item, Order, Select};
 use crate::tokens::{Kind, Token, is_word, join, split};
-use runi_model::sql::literal;
-use runi_model::sql::readable_name;
+use runi_model::sql::{literal, readable_name};
 use runi_model::types::DataType;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

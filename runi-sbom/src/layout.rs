@@ -72,10 +72,8 @@ impl Layout {
             return Self::open(layout.root);
         }
         // A killed process may have left a temporary file.
-        let is_foreign = |entry: &std::io::Result<std::fs::DirEntry>| {
-            entry.as_ref().is_ok_and(|entry| !entry.file_name().to_string_lossy().starts_with(runi_state::TEMPORARY))
-        };
-        if std::fs::read_dir(&layout.root).is_ok_and(|mut entries| entries.any(|entry| is_foreign(&entry))) {
+        let is_foreign = |entry: std::fs::DirEntry| !entry.file_name().to_string_lossy().starts_with(runi_state::TEMPORARY);
+        if std::fs::read_dir(&layout.root).is_ok_and(|entries| entries.flatten().any(is_foreign)) {
             return Err(ArtifactError::WrongTarget(format!("`{}` has other files, and no artifact", layout.root.display())));
         }
         Ok(layout)

@@ -17,11 +17,6 @@ const PREDICATE: &str = "https://github.com/runink-org/runi/blob/main/docs/artif
 /// The maximum size of a bundle in bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The file with the signature of a run, relative to `.runi`.
-fn bundle_name(run_id: &str) -> String {
-    format!("runs/{run_id}.sigstore.json")
-}
-
 /// The digests of a file by algorithm, in hex digits.
 fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
     let mut file = File::open(path).map_err(ArtifactError::io("read", path))?;
@@ -32,9 +27,7 @@ fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
         sha256.update(part);
         blake3.update(part);
     }
-    Ok([("sha256", hex(&sha256.finalize())), ("blake3", blake3.finalize().to_hex().to_string())]
-        .map(|(algorithm, digest)| (algorithm.to_owned(), digest))
-        .into())
+    Ok(BTreeMap::from([("sha256".to_owned(), hex(&sha256.finalize())), ("blake3".to_owned(), blake3.finalize().to_string())]))
 }
 
 /// Signs which files a run has written, and stores the signature below `.runi`. Returns its path. `None` if no output is a file on this machine.
@@ -70,11 +63,8 @@ pub fn sign_outputs(root: &Path, record: &RunRecord, signer: &Signer) -> Result<
         "inputs": record.inputs.iter().map(inputs).collect::<Vec<_>>(),
     });
     let bundle = Bundle::sign(&Statement::new(subject, PREDICATE, predicate), signer)?;
-    let path = runi_state::writable_path(root, &bundle_name(&record.run_id)).map_err(|error| ArtifactError::Io {
-        action: "write",
-        path: error.path,
-        source: error.source,
-    })?;
+    let path = runi_state::writable_path(root, &format!("runs/{}.sigstore.json", record.run_id));
+    let path = path.map_err(|error| ArtifactError::Io { action: "write", path: error.path, source: error.source })?;
     runi_state::write_file(&path, bundle.as_json()).map_err(ArtifactError::io("write", &path))?;
     Ok(Some(path))
 }

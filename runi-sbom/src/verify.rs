@@ -224,13 +224,11 @@ fn commit(artifact: &Artifact, allow_uncommitted: bool) -> Result<String, String
 
 fn tests(found: &Signatures) -> Result<String, String> {
     let results: Vec<(TestResults, bool)> = found.of(TEST_RESULT).filter_map(|signed| TestResults::read(&signed.predicate)).collect();
-    match results.iter().find(|(_, passed)| !passed) {
-        Some((results, _)) => Err(format!("{} failed: {}", results.failed_tests.len(), results.failed_tests.join(", "))),
-        None => match results.first() {
-            Some((results, _)) => Ok(format!("{} passed", results.tests())),
-            None => Err("no trusted key has signed that its tests passed".to_owned()),
-        },
+    if let Some((results, _)) = results.iter().find(|(_, passed)| !passed) {
+        return Err(format!("{} failed: {}", results.failed_tests.len(), results.failed_tests.join(", ")));
     }
+    let (results, _) = results.first().ok_or("no trusted key has signed that its tests passed")?;
+    Ok(format!("{} passed", results.tests()))
 }
 
 /// Nobody signs the order of the statements, so any denial wins.
@@ -289,14 +287,10 @@ impl Artifact {
             .into();
         let mut written = self.layout().write_manifest(&manifest)?;
         written.annotations = manifest.annotations.clone();
-        let replaced: Vec<Descriptor> = self
-            .referrers()?
-            .into_iter()
-            .filter(|(_, other)| other.annotations == manifest.annotations)
-            .map(|(descriptor, _)| descriptor)
-            .collect();
+        let mut replaced = self.referrers()?;
+        replaced.retain(|(_, other)| other.annotations == manifest.annotations);
         self.layout().update_index(|index| {
-            index.manifests.retain(|known| !replaced.iter().any(|old| old.digest == known.digest));
+            index.manifests.retain(|known| !replaced.iter().any(|(old, _)| old.digest == known.digest));
             index.add(written);
             Ok(())
         })

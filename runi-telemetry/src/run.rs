@@ -58,11 +58,12 @@ pub struct Slice {
 }
 
 /// Why a run or an attempt has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Cause {
     Success,
     /// A threshold or an assertion does not hold.
     Check,
+    #[default]
     Error,
     Memory,
     Threads,

@@ -8,6 +8,7 @@ use crate::names::{Places, place};
 use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SinkNode};
 use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord, StreamRecord};
+use runi_model::schema;
 use runi_model::sql::{Certainty, Influence};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -46,13 +47,8 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn of(stream: &StreamRecord) -> Self {
-        Self {
-            lag: stream.lag,
-            retained: stream.retained_bytes,
-            held: stream.held,
-            late: stream.late,
-            watermark: stream.watermark_ms.map(|ms| ms.div_euclid(60_000)),
-        }
+        let StreamRecord { lag, retained_bytes, held, late, watermark_ms, .. } = *stream;
+        Self { lag, retained: retained_bytes, held, late, watermark: watermark_ms.map(|ms| ms.div_euclid(60_000)) }
     }
 }
 
@@ -72,7 +68,7 @@ pub struct Dataset {
     pub(crate) rules: Vec<Rule>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Column {
     pub name: String,
     pub ty: String,
@@ -186,13 +182,7 @@ fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> V
         let own = places.output(&source.location.path);
         let start = own.split(['*', '?', '$', '[', '{']).next().unwrap_or_default();
         let is_own = files.iter().any(|file| file.name == node.name && file.path.starts_with(start));
-        let column = |column: &runi_model::schema::Column| Column {
-            name: column.name.clone(),
-            ty: column.ty.to_string(),
-            from: None,
-            is_approximate: false,
-            is_masked: false,
-        };
+        let column = |column: &schema::Column| Column { name: column.name.clone(), ty: column.ty.to_string(), ..Column::default() };
         let rule = |rule: &RuleCount| Rule {
             id: rule.rule.clone(),
             title: rule.title.clone(),

@@ -49,15 +49,10 @@ impl Remote {
                 Ok(None) => return used,
                 Ok(Some(why)) => (format!("an executor of its step `{step}` has failed on `{host}`: {why}"), Cause::Error),
                 Err(error) => {
-                    let why = if error.kind() == io::ErrorKind::UnexpectedEof {
-                        "the connection is closed".to_owned()
-                    } else {
-                        error.to_string()
-                    };
-                    (
-                        format!("the agent `{host}` with an executor of its step `{step}` is lost ({}: {why})", holder.peer.address),
-                        Cause::Lost,
-                    )
+                    let is_closed = error.kind() == io::ErrorKind::UnexpectedEof;
+                    let why = if is_closed { "the connection is closed".to_owned() } else { error.to_string() };
+                    let address = &holder.peer.address;
+                    (format!("the agent `{host}` with an executor of its step `{step}` is lost ({address}: {why})"), Cause::Lost)
                 }
             };
             let _ = found.set(Loss { reason, cause, agent: Some(host) });

@@ -155,13 +155,7 @@ fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Cat
 fn stage(stage: &StageRecord) -> [Markup; 6] {
     let clauses = stage.filtered.iter().filter(|clause| clause.rows > 0);
     let name = html! { (stage.name) @for clause in clauses { small { (number(clause.rows)) " filtered by " code { (clause.clause) } } } };
-    let unless_zero = |rows: u64| {
-        if rows == 0 {
-            html! {}
-        } else {
-            count(rows)
-        }
-    };
+    let unless_zero = |rows: u64| if rows == 0 { Markup::default() } else { count(rows) };
     let filtered = sum(stage.filtered.iter().map(|clause| clause.rows));
     [name, count(stage.rows_in), count(stage.passed), unless_zero(stage.quarantined), unless_zero(filtered), unless_zero(stage.consumed)]
 }

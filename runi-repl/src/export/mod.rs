@@ -20,7 +20,7 @@ use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{Node, Pipeline};
 use runi_model::name::{MANIFEST, slug};
 use runi_model::record::RunRecord;
-use runi_model::text::plural;
+use runi_model::text::{plural, quoted};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -88,7 +88,8 @@ impl Session {
             return Err(Error::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
         }
         let root = host.root()?;
-        let is_new = root.join(MANIFEST).symlink_metadata().is_err();
+        let exists = |path: &str| root.join(path).symlink_metadata().is_ok();
+        let is_new = !exists(MANIFEST);
         let inferred: Option<Files> = host.inferred(&root)?.map(|files| files.into_iter().collect());
         let mut origin = match &inferred {
             Some(files) => Workspace::with_tree(Arc::new(MemoryTree::new(files.clone())), None)?,
@@ -115,7 +116,7 @@ impl Session {
                 shared.insert(format!("{contracts}{view}.contract"), text.clone());
             } else if is_new && path == MANIFEST {
                 shared.insert(path.clone(), without_sources(text) + &settings);
-            } else if is_new && path == ".gitignore" && root.join(path).symlink_metadata().is_err() {
+            } else if is_new && path == ".gitignore" && !exists(path) {
                 shared.insert(path.clone(), text.clone());
             }
         }
@@ -124,8 +125,8 @@ impl Session {
             return Err(Error::new(format!("a source has the name `{}`", names.file)).at(name).help("choose another name"));
         }
         // An earlier export may have written the contract of a source, and people may have improved it since.
-        files.extend(shared.into_iter().filter(|(path, _)| root.join(path).symlink_metadata().is_err()));
-        if let Some(path) = files.keys().chain([&contract_path]).find(|path| root.join(path).symlink_metadata().is_ok()) {
+        files.extend(shared.into_iter().filter(|(path, _)| !exists(path)));
+        if let Some(path) = files.keys().chain([&contract_path]).find(|path| exists(path)) {
             return Err(Error::new(format!("`{path}` exists, so nothing was written")).at(name).help("choose another name"));
         }
         let mut compile = |texts: Mask| {
@@ -136,7 +137,7 @@ impl Session {
         // `redact` keeps nulls. If these are sensitive too, the compiler refuses it.
         let verified = compile(Mask::Redact).or_else(|_| compile(Mask::Null)).and_then(|(workspace, pipeline)| {
             // A refused export must not leave the state of a run in a directory that is not a workspace.
-            let had_state = root.join(".runi").symlink_metadata().is_ok();
+            let had_state = exists(".runi");
             let count = self.compare(&plan, pipeline, &host.options(&workspace, &root), stop);
             if !had_state {
                 [".runi/tmp", ".runi"].iter().for_each(|path| drop(std::fs::remove_dir(root.join(path))));
@@ -153,12 +154,8 @@ impl Session {
             }
         })?;
         write_new(&root, &files)?;
-        let mut notes = vec![Note::Info(format!(
-            "exported {} in `{}`; the scenario gives the same {}",
-            plural(files.len() as u64, "file"),
-            root.display(),
-            plural(count as u64, "row")
-        ))];
+        let (written, rows) = (plural(files.len() as u64, "file"), plural(count as u64, "row"));
+        let mut notes = vec![Note::Info(format!("exported {written} in `{}`; the scenario gives the same {rows}", root.display()))];
         // The lines may have stopped before they came to these rows.
         notes.extend(invalid(&record));
         let ignores_output = |text: String| text.lines().any(|line| line.trim().trim_matches('/') == "out");
@@ -166,20 +163,15 @@ impl Session {
             notes.push(Note::Help("add `out/` to `.gitignore`, so that the rows are not committed".to_owned()));
         }
         if !plan.node.sensitive.is_empty() {
-            notes.push(Note::Info(format!(
-                "the sink masks `{}`; `{contract_path}` can choose other masks",
-                plan.node.sensitive.join("`, `")
-            )));
+            let masked = quoted(&plan.node.sensitive);
+            notes.push(Note::Info(format!("the sink masks {masked}; `{contract_path}` can choose other masks")));
         }
         if select.limit.is_some() && select.order == Order::None {
             notes.push(Note::Warning("on several cores, a run can take other rows; `sort` prevents this".to_owned()));
         }
         let others = origin.manifest().environments.values().filter(|other| other.name != origin.environment().name);
-        for other in others.filter(|other| !self::settings(other, &copies, "").is_empty()) {
-            notes.push(Note::Warning(format!(
-                "`[env.{}]` has other places for these tables, which the new scenario does not get",
-                other.name
-            )));
+        for Environment { name, .. } in others.filter(|other| !self::settings(other, &copies, "").is_empty()) {
+            notes.push(Note::Warning(format!("`[env.{name}]` has other places for these tables, which the new scenario does not get")));
         }
         notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
         Ok(Reply { output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()), notes })

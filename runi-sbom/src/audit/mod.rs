@@ -118,11 +118,8 @@ impl Audit<'_> {
                 findings.diagnostics.extend(self.settings(&manifest::read(&path, &text).manifest));
             }
             if path == lock::FILE {
-                let unsigned = Lock::read(Some(&text))
-                    .unwrap_or_default()
-                    .packages
-                    .into_iter()
-                    .filter(|package| !package.signed || !package.is_artifact());
+                let packages = Lock::read(Some(&text)).unwrap_or_default().packages;
+                let unsigned = packages.into_iter().filter(|package| !package.signed || !package.is_artifact());
                 findings.diagnostics.extend(unsigned.map(|package| problems::unsigned_package(&package.name, package.is_artifact())));
             }
             if !found.is_empty() {
@@ -166,13 +163,9 @@ impl Audit<'_> {
                 found.push(problems::moving_package(place(), name, &source.to_string()));
             }
         }
+        let ends_soon = |until: &Date| (until.to_unix() - self.today.to_unix()) / 86_400 < NOTICE;
         for (name, key) in manifest.keys.iter().filter(|(_, key)| key.revoked.is_none() && !key.replaced) {
-            if let Some(until) = key.until {
-                let days = (until.to_unix() - self.today.to_unix()) / 86_400;
-                if days < NOTICE {
-                    found.push(problems::key_ends(place(), name, until));
-                }
-            }
+            found.extend(key.until.filter(ends_soon).map(|until| problems::key_ends(place(), name, until)));
         }
         found
     }

@@ -230,9 +230,7 @@ impl Inventory {
     /// A UUID that depends only on the content (version 8 of RFC 9562).
     pub(crate) fn uuid(&self) -> uuid::Uuid {
         let hash = blake3::hash(&serde_json::to_vec(self).unwrap_or_default());
-        let mut bytes = [0; 16];
-        bytes.iter_mut().zip(hash.as_bytes()).for_each(|(byte, hashed)| *byte = *hashed);
-        uuid::Builder::from_custom_bytes(bytes).into_uuid()
+        uuid::Builder::from_custom_bytes(hash.as_bytes().first_chunk::<16>().copied().unwrap_or_default()).into_uuid()
     }
 }
 
