@@ -57,11 +57,6 @@ pub(crate) fn visit(array: &ArrayRef, each: &mut dyn FnMut(Option<&[u8]>)) -> Re
 
 /// Appends the canonical text of a value that is not null. Binary values are written as hex.
 pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<(), EngineError> {
-    macro_rules! number {
-        ($ty:ty) => {
-            write_to(out, array.as_primitive::<$ty>().value(row))
-        };
-    }
     match array.data_type() {
         DataType::Utf8View => out.push_str(array.as_string_view().value(row)),
         DataType::Utf8 => out.push_str(array.as_string::<i32>().value(row)),
@@ -72,14 +67,14 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         }
         DataType::Dictionary(_, values) => write(&recast(&array.slice(row, 1), values)?, 0, out)?,
         DataType::Boolean => out.push_str(if array.as_boolean().value(row) { "true" } else { "false" }),
-        DataType::Int8 => number!(Int8Type),
-        DataType::Int16 => number!(Int16Type),
-        DataType::Int32 => number!(Int32Type),
-        DataType::Int64 => number!(Int64Type),
-        DataType::UInt8 => number!(UInt8Type),
-        DataType::UInt16 => number!(UInt16Type),
-        DataType::UInt32 => number!(UInt32Type),
-        DataType::UInt64 => number!(UInt64Type),
+        DataType::Int8 => write_to(out, array.as_primitive::<Int8Type>().value(row)),
+        DataType::Int16 => write_to(out, array.as_primitive::<Int16Type>().value(row)),
+        DataType::Int32 => write_to(out, array.as_primitive::<Int32Type>().value(row)),
+        DataType::Int64 => write_to(out, array.as_primitive::<Int64Type>().value(row)),
+        DataType::UInt8 => write_to(out, array.as_primitive::<UInt8Type>().value(row)),
+        DataType::UInt16 => write_to(out, array.as_primitive::<UInt16Type>().value(row)),
+        DataType::UInt32 => write_to(out, array.as_primitive::<UInt32Type>().value(row)),
+        DataType::UInt64 => write_to(out, array.as_primitive::<UInt64Type>().value(row)),
         // Adding zero turns minus zero into zero and changes nothing else.
         DataType::Float32 => write_to(out, array.as_primitive::<Float32Type>().value(row) + 0.0),
         DataType::Float64 => write_to(out, array.as_primitive::<Float64Type>().value(row) + 0.0),

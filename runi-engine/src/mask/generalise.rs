@@ -81,16 +81,12 @@ impl Generalisation {
                 Arc::new(array.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| step.floor(value, |multiple| multiple)))
             }
             (Self::Period(period), DataType::Date32) => floor_dates(array, period),
-            (Self::Period(period), DataType::Timestamp(TimeUnit::Second, _)) => floor_timestamps::<TimestampSecondType>(array, period),
-            (Self::Period(period), DataType::Timestamp(TimeUnit::Millisecond, _)) => {
-                floor_timestamps::<TimestampMillisecondType>(array, period)
-            }
-            (Self::Period(period), DataType::Timestamp(TimeUnit::Microsecond, _)) => {
-                floor_timestamps::<TimestampMicrosecondType>(array, period)
-            }
-            (Self::Period(period), DataType::Timestamp(TimeUnit::Nanosecond, _)) => {
-                floor_timestamps::<TimestampNanosecondType>(array, period)
-            }
+            (Self::Period(period), DataType::Timestamp(unit, _)) => match unit {
+                TimeUnit::Second => floor_timestamps::<TimestampSecondType>(array, period),
+                TimeUnit::Millisecond => floor_timestamps::<TimestampMillisecondType>(array, period),
+                TimeUnit::Microsecond => floor_timestamps::<TimestampMicrosecondType>(array, period),
+                TimeUnit::Nanosecond => floor_timestamps::<TimestampNanosecondType>(array, period),
+            },
             (Self::Prefix(count), DataType::Utf8View) => Arc::new(prefix(array.as_string_view(), count)),
             (_, other) => {
                 let message = format!("the mask `generalise` does not support the type {other}");

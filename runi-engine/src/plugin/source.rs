@@ -50,7 +50,7 @@ impl Pages {
             Some(contract) => OpenSource::empty(contract),
             None => open_arrow(spec, self.pages.clone(), options).map_err(|error| match error {
                 // The names and types of columns could quote values.
-                EngineError::BadInput { file, .. } if spec.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty()) => {
+                EngineError::BadInput { file, .. } if spec.has_sensitive_fields() => {
                     spec.bad_input(&file, "has a column twice, or one whose type cannot be cast to that of its field")
                 }
                 other => other,

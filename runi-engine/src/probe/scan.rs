@@ -203,7 +203,7 @@ impl QuestionCount {
 /// `file:row`, or the name of the source if the file is unknown.
 fn position(probe: &Probe<'_>, rows: &Rows, row: usize) -> String {
     match &rows.origin {
-        Some(origin) => format!("{}:{}", shown(probe, &origin.chunk.file), origin.chunk.raw.number(origin.record(row))),
+        Some(origin) => format!("{}:{}", shown(probe, &origin.chunk.file), number(rows, row)),
         None => probe.name.to_owned(),
     }
 }

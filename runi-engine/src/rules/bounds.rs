@@ -53,18 +53,15 @@ impl Bounds {
             let (lo, hi) = (if next_lo { lo.next_up() } else { lo }, if next_hi { hi.next_down() } else { hi });
             return Ok(Self::Float { lo: lo.into(), hi: hi.into() });
         }
-        let lo = match &range.min {
-            Some(text) => {
-                let (floor, exact) = parse_integer(unquoted(text), ty).ok_or_else(|| wrong(text))?;
-                if exact && !range.exclusive { floor } else { floor.saturating_add(1) }
-            }
+        let parse = |text: &str| parse_integer(unquoted(text), ty).ok_or_else(|| wrong(text));
+        let lo = match range.min.as_deref().map(parse).transpose()? {
+            Some((floor, exact)) if exact && !range.exclusive => floor,
+            Some((floor, _)) => floor.saturating_add(1),
             None => i128::MIN,
         };
-        let hi = match &range.max {
-            Some(text) => {
-                let (floor, exact) = parse_integer(unquoted(text), ty).ok_or_else(|| wrong(text))?;
-                if exact && range.exclusive { floor.saturating_sub(1) } else { floor }
-            }
+        let hi = match range.max.as_deref().map(parse).transpose()? {
+            Some((floor, exact)) if exact && range.exclusive => floor.saturating_sub(1),
+            Some((floor, _)) => floor,
             None => i128::MAX,
         };
         Ok(Self::Whole { lo, hi })
@@ -72,36 +69,29 @@ impl Bounds {
 
     /// The rows whose value is outside of the limits and not null.
     pub(crate) fn outside(self, array: &ArrayRef) -> Result<BooleanBuffer, EngineError> {
-        macro_rules! whole {
-            ($($pattern:pat => $ty:ty),* $(,)?) => {
-                match array.data_type() {
-                    $($pattern => self.outside_whole(array.as_primitive::<$ty>()),)*
-                    DataType::Float32 => self.outside_float(array.as_primitive::<Float32Type>()),
-                    DataType::Float64 => self.outside_float(array.as_primitive::<Float64Type>()),
-                    other => return Err(unsupported(other)),
-                }
-            };
-        }
-        let rows = whole! {
-            DataType::Int8 => Int8Type,
-            DataType::Int16 => Int16Type,
-            DataType::Int32 => Int32Type,
-            DataType::Int64 => Int64Type,
-            DataType::UInt8 => UInt8Type,
-            DataType::UInt16 => UInt16Type,
-            DataType::UInt32 => UInt32Type,
-            DataType::UInt64 => UInt64Type,
-            DataType::Decimal128(_, _) => Decimal128Type,
-            DataType::Date32 => Date32Type,
-            DataType::Date64 => Date64Type,
-            DataType::Time32(TimeUnit::Second) => Time32SecondType,
-            DataType::Time32(_) => Time32MillisecondType,
-            DataType::Time64(TimeUnit::Microsecond) => Time64MicrosecondType,
-            DataType::Time64(_) => Time64NanosecondType,
-            DataType::Timestamp(TimeUnit::Second, _) => TimestampSecondType,
-            DataType::Timestamp(TimeUnit::Millisecond, _) => TimestampMillisecondType,
-            DataType::Timestamp(TimeUnit::Microsecond, _) => TimestampMicrosecondType,
-            DataType::Timestamp(TimeUnit::Nanosecond, _) => TimestampNanosecondType,
+        let rows = match array.data_type() {
+            DataType::Int8 => self.outside_whole(array.as_primitive::<Int8Type>()),
+            DataType::Int16 => self.outside_whole(array.as_primitive::<Int16Type>()),
+            DataType::Int32 => self.outside_whole(array.as_primitive::<Int32Type>()),
+            DataType::Int64 => self.outside_whole(array.as_primitive::<Int64Type>()),
+            DataType::UInt8 => self.outside_whole(array.as_primitive::<UInt8Type>()),
+            DataType::UInt16 => self.outside_whole(array.as_primitive::<UInt16Type>()),
+            DataType::UInt32 => self.outside_whole(array.as_primitive::<UInt32Type>()),
+            DataType::UInt64 => self.outside_whole(array.as_primitive::<UInt64Type>()),
+            DataType::Decimal128(_, _) => self.outside_whole(array.as_primitive::<Decimal128Type>()),
+            DataType::Date32 => self.outside_whole(array.as_primitive::<Date32Type>()),
+            DataType::Date64 => self.outside_whole(array.as_primitive::<Date64Type>()),
+            DataType::Time32(TimeUnit::Second) => self.outside_whole(array.as_primitive::<Time32SecondType>()),
+            DataType::Time32(_) => self.outside_whole(array.as_primitive::<Time32MillisecondType>()),
+            DataType::Time64(TimeUnit::Microsecond) => self.outside_whole(array.as_primitive::<Time64MicrosecondType>()),
+            DataType::Time64(_) => self.outside_whole(array.as_primitive::<Time64NanosecondType>()),
+            DataType::Timestamp(TimeUnit::Second, _) => self.outside_whole(array.as_primitive::<TimestampSecondType>()),
+            DataType::Timestamp(TimeUnit::Millisecond, _) => self.outside_whole(array.as_primitive::<TimestampMillisecondType>()),
+            DataType::Timestamp(TimeUnit::Microsecond, _) => self.outside_whole(array.as_primitive::<TimestampMicrosecondType>()),
+            DataType::Timestamp(TimeUnit::Nanosecond, _) => self.outside_whole(array.as_primitive::<TimestampNanosecondType>()),
+            DataType::Float32 => self.outside_float(array.as_primitive::<Float32Type>()),
+            DataType::Float64 => self.outside_float(array.as_primitive::<Float64Type>()),
+            other => return Err(unsupported(other)),
         };
         Ok(without_nulls(rows, array))
     }

@@ -10,43 +10,31 @@ use crate::error::EngineError;
 use crate::sql::CompiledExpr;
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_model::contract::{Contract, Field, Key, OnFail, Reference, ValueRange};
+use runi_model::text::quoted;
 use runi_model::types::DataType as LangType;
 use rustc_hash::FxHashMap;
 
 /// How to check one rule.
 pub(super) enum Check {
-    /// The source could not parse the cell.
-    Type {
-        column: usize,
-    },
-    /// The value is null. Cells that already violate `type` do not count.
-    Required {
-        column: usize,
-    },
-    Range {
-        column: usize,
-        bounds: Bounds,
-    },
-    Length {
-        column: usize,
-        min: usize,
-        max: usize,
-    },
-    Matches {
-        column: usize,
-        pattern: Pattern,
-    },
-    Format {
-        column: usize,
-        format: Format,
-    },
-    Enum {
-        column: usize,
-        allowed: Allowed,
-    },
+    /// For the column with this index.
+    Column(usize, ColumnCheck),
     Predicate(CompiledExpr),
     /// Checked by `keys` or `references`, because it needs more than one row.
     Set,
+}
+
+/// How to check the values of one column.
+pub(super) enum ColumnCheck {
+    /// The source could not parse the cell.
+    Type,
+    /// The value is null. Cells that already violate `type` do not count.
+    Required,
+    Range(Bounds),
+    /// The minimum and the maximum number of characters.
+    Length(usize, usize),
+    Matches(Pattern),
+    Format(Format),
+    Enum(Allowed),
 }
 
 /// The rules of a contract, compiled for batches of one schema.
@@ -124,46 +112,46 @@ impl ContractRules {
         };
         let column = self.positions.get(name).copied();
         let Some((column, arrow)) = column.and_then(|column| Some((column, schema.fields().get(column)?))) else {
-            let columns = schema.fields().iter().map(|field| format!("`{}`", field.name())).collect::<Vec<_>>().join(", ");
+            let columns = quoted(schema.fields().iter().map(|field| field.name()));
             return Err(wrong(format!("unknown column; the columns are {columns}")));
         };
         let ty = arrow.data_type();
         let text_only = |rule: &str| if is_text(ty) { Ok(()) } else { Err(wrong(format!("{rule} needs a text column, not {ty}"))) };
         let rules = &field.rules;
-        let mut add = |id: &'static str, title: String, on_fail: Option<OnFail>, check: Check| {
-            self.add(id, title, vec![name.clone()], on_fail.unwrap_or(contract.on_fail), check);
+        let mut add = |id: &'static str, title: String, on_fail: Option<OnFail>, check: ColumnCheck| {
+            self.add(id, title, vec![name.clone()], on_fail.unwrap_or(contract.on_fail), Check::Column(column, check));
         };
 
-        add("type", format!("{name} is a valid {}", field.ty), rules.conversion, Check::Type { column });
+        add("type", format!("{name} is a valid {}", field.ty), rules.conversion, ColumnCheck::Type);
         let primary_key = contract.keys.iter().find(|key| key.primary && key.columns.contains(name));
         if let Some(on_fail) = rules.required.or_else(|| primary_key.map(|key| key.on_fail)) {
-            add("required", format!("{name} is not null"), on_fail, Check::Required { column });
+            add("required", format!("{name} is not null"), on_fail, ColumnCheck::Required);
         }
         if let Some(allowed) = Allowed::of(&field.ty) {
             let title = match &field.ty {
                 LangType::Enum(values) => format!("{name} is one of {}", values.join(", ")),
                 _ => format!("{name} contains only the listed texts"),
             };
-            add("enum", title, rules.enumeration, Check::Enum { column, allowed });
+            add("enum", title, rules.enumeration, ColumnCheck::Enum(allowed));
         }
         if let Some(range) = &rules.range {
             let bounds = Bounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
-            add("range", range_title(name, range), range.on_fail, Check::Range { column, bounds });
+            add("range", range_title(name, range), range.on_fail, ColumnCheck::Range(bounds));
         }
         if let Some(range) = &rules.length {
             text_only("a length")?;
             let (min, max) = length(range).map_err(|error| wrong(error.to_string()))?;
-            add("length", length_title(name, range), range.on_fail, Check::Length { column, min, max });
+            add("length", length_title(name, range), range.on_fail, ColumnCheck::Length(min, max));
         }
         if let Some((source, on_fail)) = &rules.matches {
             text_only("a pattern")?;
             let pattern = Pattern::compile(source).map_err(|error| wrong(error.to_string()))?;
-            add("matches", format!("{name} matches `{source}`"), *on_fail, Check::Matches { column, pattern });
+            add("matches", format!("{name} matches `{source}`"), *on_fail, ColumnCheck::Matches(pattern));
         }
         if let Some((wanted, on_fail)) = &rules.format {
             text_only("a format")?;
             let (_, description, format) = find_format(wanted).ok_or_else(|| wrong(format!("unknown format `{wanted}`")))?;
-            add("format", format!("{name} is {description}"), *on_fail, Check::Format { column, format: *format });
+            add("format", format!("{name} is {description}"), *on_fail, ColumnCheck::Format(*format));
         }
         if let Some(key) = &rules.unique {
             self.add_key(key, key.on_fail.unwrap_or(contract.on_fail));

@@ -1,6 +1,6 @@
 //! Checks that texts are among those of an `enum(…)`, also inside of lists, structs and maps.
 
-use super::text::failing;
+use super::text::{failing, without_nulls};
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanBufferBuilder};
 use arrow::buffer::{BooleanBuffer, OffsetBuffer};
@@ -43,10 +43,7 @@ impl Allowed {
                 let (start, length) = used(list.offsets());
                 Ok(rows_of(values, list.offsets(), &items.violations(&list.values().slice(start, length))?))
             }
-            Self::Parts(parts) => any(parts, values.as_struct().columns(), values.len()).map(|rows| match values.nulls() {
-                Some(nulls) => &rows & nulls.inner(),
-                None => rows,
-            }),
+            Self::Parts(parts) => Ok(without_nulls(any(parts, values.as_struct().columns(), values.len())?, values)),
             Self::Entries(parts) => {
                 let map = values.as_map();
                 let (start, length) = used(map.offsets());

@@ -1,6 +1,6 @@
 //! Checks the rules of a contract on a batch.
 
-use super::compile::{Check, ContractRules};
+use super::compile::{Check, ColumnCheck, ContractRules};
 use super::text::{failing, without_nulls};
 use super::{Verdicts, column_at};
 use crate::error::EngineError;
@@ -35,30 +35,33 @@ impl ContractRules {
 
 /// The rows that violate one rule; `None` means none.
 fn violations(check: &Check, batch: &RecordBatch, unparsed: &Unparsed<'_>) -> Result<Option<BooleanBuffer>, EngineError> {
-    let values = |column: &usize| column_at(batch, *column, "cannot check a contract");
+    let (column, check) = match check {
+        Check::Column(column, check) => (column, check),
+        Check::Predicate(condition) => return condition_violations(condition, batch).map(Some),
+        Check::Set => return Ok(None),
+    };
+    let values = || column_at(batch, *column, "cannot check a contract");
     let rows = match check {
-        Check::Type { column } => return Ok(unparsed.get(column).map(|rows| (*rows).clone())),
-        Check::Required { column } => {
-            let Some(nulls) = values(column)?.logical_nulls().filter(|nulls| nulls.null_count() > 0) else { return Ok(None) };
+        ColumnCheck::Type => return Ok(unparsed.get(column).map(|rows| (*rows).clone())),
+        ColumnCheck::Required => {
+            let Some(nulls) = values()?.logical_nulls().filter(|nulls| nulls.null_count() > 0) else { return Ok(None) };
             let null = !nulls.inner();
             match unparsed.get(column) {
                 Some(unparsed) => &null & &!*unparsed,
                 None => null,
             }
         }
-        Check::Range { column, bounds } => bounds.outside(values(column)?)?,
-        Check::Length { column, min, max } => failing(values(column)?, |text| {
+        ColumnCheck::Range(bounds) => bounds.outside(values()?)?,
+        ColumnCheck::Length(min, max) => failing(values()?, |text| {
             // A text never has more characters than bytes, so short values need no counting.
             text.len() >= *min && {
                 let count = if text.is_ascii() { text.len() } else { text.chars().count() };
                 *min <= count && count <= *max
             }
         })?,
-        Check::Matches { column, pattern } => failing(values(column)?, |text| pattern.matches(text))?,
-        Check::Format { column, format } => failing(values(column)?, format)?,
-        Check::Enum { column, allowed } => allowed.violations(values(column)?)?,
-        Check::Predicate(condition) => condition_violations(condition, batch)?,
-        Check::Set => return Ok(None),
+        ColumnCheck::Matches(pattern) => failing(values()?, |text| pattern.matches(text))?,
+        ColumnCheck::Format(format) => failing(values()?, format)?,
+        ColumnCheck::Enum(allowed) => allowed.violations(values()?)?,
     };
     Ok(Some(rows))
 }

@@ -91,7 +91,7 @@ fn runs(hir: &Hir) -> Option<Vec<Run>> {
 
 fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
     match hir.kind() {
-        HirKind::Empty => Some(()),
+        HirKind::Empty => {}
         HirKind::Literal(literal) => {
             for byte in literal.0.iter() {
                 if !byte.is_ascii() {
@@ -99,12 +99,8 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
                 }
                 out.push(Run { class: ByteSet(1 << byte), min: 1, max: 1 });
             }
-            Some(())
         }
-        HirKind::Class(class) => {
-            out.push(Run { class: ascii(class), min: 1, max: 1 });
-            Some(())
-        }
+        HirKind::Class(class) => out.push(Run { class: ascii(class), min: 1, max: 1 }),
         HirKind::Repetition(repetition) => {
             let mut inner = Vec::new();
             flatten(&repetition.sub, &mut inner)?;
@@ -113,12 +109,12 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
                 return None;
             }
             out.push(Run { class: single.class, min: repetition.min as usize, max: repetition.max.map_or(usize::MAX, |max| max as usize) });
-            Some(())
         }
-        HirKind::Capture(capture) => flatten(&capture.sub, out),
-        HirKind::Concat(parts) => parts.iter().try_for_each(|part| flatten(part, out)),
-        HirKind::Look(_) | HirKind::Alternation(_) => None,
+        HirKind::Capture(capture) => flatten(&capture.sub, out)?,
+        HirKind::Concat(parts) => parts.iter().try_for_each(|part| flatten(part, out))?,
+        HirKind::Look(_) | HirKind::Alternation(_) => return None,
     }
+    Some(())
 }
 
 /// The ASCII part of a class. The rest does not matter, because [`match_runs`] is only used for ASCII values.

@@ -55,6 +55,9 @@ pub(super) struct Cell {
 
 const KIND_BITS: u32 = 4;
 
+/// The maximum length of a [`Cell`].
+pub(super) const MAX_BYTES: usize = (1 << (32 - KIND_BITS)) - 1;
+
 impl Cell {
     pub(super) const NULL: Self = Self { start: 0, length_and_kind: 0 };
 
@@ -90,6 +93,11 @@ impl Cell {
             Kind::Escaped => Cow::Owned(unescape(bytes)),
             _ => Cow::Borrowed(bytes),
         }
+    }
+
+    /// The value as a text. `None` is null.
+    pub(super) fn text(self, data: &[u8], quote: u8) -> Option<String> {
+        (self.kind() != Kind::Null).then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())
     }
 }
 

@@ -3,19 +3,18 @@
 use super::SourceSpec;
 use super::names::Names;
 use crate::error::EngineError;
+use crate::quarantine::HIDDEN;
 use chrono::Datelike;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::ir::METADATA;
 use runi_model::scalar::Date;
+use runi_model::types::DataType;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 /// Allows all drift, except for a missing required field.
 pub(crate) const WARN_ABOUT_DRIFT: DriftPolicy =
     DriftPolicy { missing: OnFail::Warn, extra: OnFail::Warn, retyped: OnFail::Warn, reordered: OnFail::Warn };
-
-/// Replaces a column name that may be a value.
-pub(super) const HIDDEN: &str = "***";
 
 /// The maximum number of unknown columns that are listed by name.
 pub(super) const MAX_NAMED: usize = 100;
@@ -123,7 +122,7 @@ pub(super) fn check(spec: &SourceSpec<'_>, drift: Vec<Drift>) -> Result<Vec<Drif
 
 /// The drift that counts for the results of a plugin. As in JSON, columns have no order, their names and types may quote values, and a page need not have all.
 pub(super) fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<Drift> {
-    let is_sensitive = spec.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty());
+    let is_sensitive = spec.has_sensitive_fields();
     let counts = |drift: &Drift| !matches!(drift, Drift::Missing { .. }) || found.iter().filter(|other| *other == drift).count() == pages;
     let (mut seen, mut kept) = (std::collections::BTreeSet::new(), Vec::new());
     for drift in found.iter().filter(|drift| seen.insert(drift.to_string()) && counts(drift)) {
@@ -201,6 +200,12 @@ impl ColumnMatch {
             matched.drift.push(drift);
         }
         matched
+    }
+
+    /// As [`Self::fields`], but without the fields of an unknown type, which are not read.
+    pub(super) fn read_fields(&self, contract: &Contract) -> Vec<Option<usize>> {
+        let is_read = |field: &usize| contract.fields.get(*field).is_some_and(|field| field.ty != DataType::Unknown);
+        self.fields.iter().map(|field| field.filter(is_read)).collect()
     }
 }
 

@@ -46,7 +46,7 @@ use crate::connector::{DataFile, FileKey};
 use crate::error::EngineError;
 use crate::rows::{CellFailures, Malformed, Rows};
 use crate::sql::types::to_arrow_field;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_model::contract::Contract;
 use runi_model::ir::{Compression, Csv, Format, Location};
 use runi_model::schema::Column;
@@ -74,7 +74,16 @@ pub struct SourceSpec<'a> {
     pub key: Option<&'a FileKey>,
 }
 
-impl SourceSpec<'_> {
+impl<'a> SourceSpec<'a> {
+    /// For all rows.
+    pub(crate) fn of(name: &'a str, location: &'a Location, contract: Option<&'a Contract>, root: &'a Path) -> Self {
+        Self { name, location, contract, root, read_before: None, needed: &[], key: None }
+    }
+
+    pub(crate) fn has_sensitive_fields(&self) -> bool {
+        self.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty())
+    }
+
     /// The error for a file that cannot be read. `message` continues the sentence after the name of the file: "is not UTF-8".
     pub fn bad_input(&self, file: &str, message: impl Into<String>) -> EngineError {
         EngineError::BadInput { source_name: self.name.to_owned(), file: file.to_owned(), message: message.into() }
@@ -140,6 +149,9 @@ pub struct ReadOptions {
 
 /// The maximum number of cells in a batch, so that wide tables do not need more memory than others.
 const MAX_CELLS: usize = 1 << 19;
+
+/// The maximum number of bytes that are stored of a malformed record.
+const MAX_RAW: usize = 64 << 10;
 
 impl ReadOptions {
     /// The maximum number of rows in a batch with these columns.
@@ -277,6 +289,11 @@ pub fn contract_schema(contract: &Contract) -> SchemaRef {
     let fields = contract.fields.iter();
     let fields = fields.map(|field| to_arrow_field(&Column { name: field.name.clone(), ty: field.ty.clone(), nullable: true }));
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
+/// The schema of columns that have neither types nor a contract.
+fn text_schema(names: &[String]) -> SchemaRef {
+    Arc::new(Schema::new(names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect::<Vec<_>>()))
 }
 
 /// Opens files in the format of the source: reads their start and compares their columns with the contract. With `since=last`, it leaves

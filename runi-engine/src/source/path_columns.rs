@@ -1,7 +1,7 @@
 //! Columns that are only in the path of a file, such as `day` in `sales/day=2026-01-05/part-0.parquet`.
 
 use super::cell::{Cell, Kind};
-use super::column::{self, Cells};
+use super::column::{self, Cells, ParsedColumn};
 use super::{Drift, SourceSpec};
 use crate::connector::DataFile;
 use crate::error::EngineError;
@@ -59,9 +59,9 @@ impl Constant {
     }
 
     /// The column for a batch, and the rows whose value could not be converted.
-    pub(super) fn repeat(&self, rows: usize) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
+    pub(super) fn repeat(&self, rows: usize) -> Result<ParsedColumn, EngineError> {
         let array = take(&self.value, &UInt32Array::from(vec![0; rows]), None);
         let array = array.map_err(EngineError::engine("cannot repeat the value of a partition"))?;
-        Ok((array, self.has_failed.then(|| BooleanBuffer::new_set(rows))))
+        Ok(ParsedColumn { array, failures: self.has_failed.then(|| BooleanBuffer::new_set(rows)) })
     }
 }

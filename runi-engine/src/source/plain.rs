@@ -2,7 +2,7 @@
 //!
 //! Tests use this to compare the results of a run with expected values. The conversions never round or truncate.
 
-use super::cell::{Cell, Kind};
+use super::cell::{Cell, Kind, MAX_BYTES};
 use super::column::{self, Cells};
 use super::json::scan::Scanner;
 use crate::error::EngineError;
@@ -12,9 +12,6 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type};
-
-/// The maximum size of all texts together, because the length of a [`Cell`] has 28 bits.
-const MAX_BYTES: usize = (1 << 28) - 1;
 
 /// Longer floats are written with an exponent, because they consist mostly of zeros.
 const MAX_DIGITS: usize = 25;
@@ -42,7 +39,7 @@ pub fn values<'a>(
                 data.extend_from_slice(text.as_bytes());
                 Cell::new(Kind::Bare, start, data.len())
             }
-            Some(_) => return Err(too_long()),
+            Some(_) => return Err(EngineError::engine("cannot read text")("the column is larger than 256 MiB")),
             None => Cell::NULL,
         });
     }
@@ -50,10 +47,6 @@ pub fn values<'a>(
     let cells = Cells { data: &data, cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' };
     let built = column::build(&ty, &cells)?;
     Ok(Some((built.array, built.failures)))
-}
-
-fn too_long() -> EngineError {
-    EngineError::Engine { context: "cannot read text".to_owned(), message: "the column is larger than 256 MiB".to_owned() }
 }
 
 /// Converts values to texts that [`values`] converts back to the same values. Decimals have all digits of their scale, timestamps with a
@@ -121,20 +114,18 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, S
 
 fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, String> {
     let bytes = text.as_bytes();
-    let string = |cell: Cell| String::from_utf8_lossy(&cell.value(bytes, b'"')).into_owned();
     let mut entries: JsonRecord = Vec::new();
     let mut duplicate = None;
     let mut put = |key: Cell, value: Cell| {
-        let key = string(key);
+        let key = key.text(bytes, b'"').unwrap_or_default();
         if entries.iter().any(|(known, _)| *known == key) {
             duplicate = Some(key.clone());
         }
         let text = match value.kind() {
-            Kind::Null => None,
             Kind::Text | Kind::Escaped if json.contains(&key.as_str()) => {
                 Some(format!("\"{}\"", String::from_utf8_lossy(value.bytes(bytes))))
             }
-            _ => Some(string(value)),
+            _ => value.text(bytes, b'"'),
         };
         entries.push((key, text));
     };

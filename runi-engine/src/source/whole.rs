@@ -6,16 +6,7 @@ use crate::error::EngineError;
 use crate::sql::types::from_arrow;
 use arrow::datatypes::Schema;
 use runi_model::contract::{Contract, Field};
-use runi_model::ir::Location;
 use runi_model::types::DataType;
-use std::path::Path;
-
-impl<'a> SourceSpec<'a> {
-    /// For all rows.
-    pub(crate) fn of(name: &'a str, location: &'a Location, contract: Option<&'a Contract>, root: &'a Path) -> Self {
-        Self { name, location, contract, root, read_before: None, needed: &[], key: None }
-    }
-}
 
 /// A contract without rules, to read what a sink has written.
 pub(crate) fn contract_of(name: &str, schema: &Schema) -> Contract {

@@ -73,11 +73,7 @@ impl BatchState {
     /// Chooses only rows for which the guard is true.
     fn choose(&mut self, guard: &CompiledExpr) -> Result<(), EngineError> {
         let Evaluated { values, failures } = self.evaluate(guard)?;
-        let truth = is_true(&condition(&values)?);
-        self.chosen = Some(match &self.chosen {
-            Some(chosen) => chosen & &truth,
-            None => truth,
-        });
+        self.chosen = Some(self.only_chosen(is_true(&condition(&values)?)));
         self.remove_failed(reasons(guard, failures))
     }
 
@@ -91,11 +87,7 @@ impl BatchState {
             Action::Where { clause, keep, condition: sql } => {
                 let Evaluated { values, failures } = self.evaluate(sql)?;
                 let truth = is_true(&condition(&values)?);
-                let dropped = if *keep { !&truth } else { truth };
-                let dropped = match &self.chosen {
-                    Some(chosen) => chosen & &dropped,
-                    None => dropped,
-                };
+                let dropped = self.only_chosen(if *keep { !&truth } else { truth });
                 // Rows that could not be evaluated are not dropped here: `remove_failed` removes them, and counts them separately.
                 let mut kept = !&dropped;
                 if !failures.is_empty() {
@@ -154,22 +146,16 @@ impl BatchState {
         let mut failed = Reasons::new();
         for (index, then) in step.conditions.iter().enumerate() {
             let Evaluated { values, failures } = self.evaluate(&then.condition)?;
-            let mut violating = is_false(&condition(&values)?);
-            if let Some(chosen) = &self.chosen {
-                violating = &violating & chosen;
-            }
-            let count = violating.count_set_bits();
+            let violating = self.only_chosen(is_false(&condition(&values)?));
             if let Some(total) = self.violations.get_mut(index) {
-                *total += count as u64;
+                *total += violating.count_set_bits() as u64;
             }
-            if step.on_fail != OnFail::Warn && count > 0 {
+            self.count_failures(failures.len());
+            if step.on_fail != OnFail::Warn {
                 for row in violating.set_indices() {
                     let reason = Reason { rule: then.rule(), title: then.title.clone(), error: "the condition is false".to_owned() };
                     failed.entry(row).or_default().push(reason);
                 }
-            }
-            self.count_failures(failures.len());
-            if step.on_fail != OnFail::Warn {
                 for (row, new) in reasons(&then.condition, failures) {
                     failed.entry(row).or_default().extend(new);
                 }
@@ -180,6 +166,14 @@ impl BatchState {
         }
         let rows = self.rows.filter(&bits(self.rows.len(), failed.keys().copied())).map_err(invalid_batch)?;
         self.move_to_failed(rows, failed)
+    }
+
+    /// Those of `rows` that the guards choose.
+    fn only_chosen(&self, rows: BooleanBuffer) -> BooleanBuffer {
+        match &self.chosen {
+            Some(chosen) => chosen & &rows,
+            None => rows,
+        }
     }
 
     fn evaluate(&self, expr: &CompiledExpr) -> Result<Evaluated, EngineError> {

@@ -37,16 +37,8 @@ pub(super) fn evaluate(expr: &CompiledExpr, batch: &RecordBatch, chosen: Option<
 
 /// Moves the values of the chosen rows back to their positions in the batch.
 fn scatter(subset: &Evaluated, chosen: &BooleanBuffer) -> Result<Evaluated, ArrowError> {
-    let mut next = 0;
-    let indices: UInt32Array = chosen
-        .iter()
-        .map(|is_chosen| {
-            is_chosen.then(|| {
-                next += 1;
-                next - 1
-            })
-        })
-        .collect();
+    let mut in_subset = 0_u32..;
+    let indices: UInt32Array = chosen.iter().map(|is_chosen| if is_chosen { in_subset.next() } else { None }).collect();
     let rows: Vec<usize> = chosen.set_indices().collect();
     let failures = subset.failures.iter().filter_map(|(row, message)| Some((*rows.get(*row)?, message.clone())));
     Ok(Evaluated { values: take(&subset.values, &indices, None)?, failures: failures.collect() })

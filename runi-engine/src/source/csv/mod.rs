@@ -5,15 +5,12 @@ mod format;
 use super::drift::{self, ColumnMatch, Drift};
 use super::names::Names;
 use super::text::{Framing, TextFile, TextReader, head};
-use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, path_columns};
+use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, path_columns, text_schema};
 use crate::connector::DataFile;
 use crate::error::EngineError;
-use arrow::datatypes::{DataType, Field, Schema};
 use format::CsvFormat;
 use memchr::memchr;
 use runi_model::ir::Csv;
-use runi_model::types;
-use std::sync::Arc;
 
 /// Reads the header of each file and matches the columns by name.
 ///
@@ -69,10 +66,10 @@ pub(super) fn open(spec: &SourceSpec<'_>, format: &Csv, files: Vec<DataFile>, op
             Some(contract) => {
                 let matched = ColumnMatch::by_name(contract, &columns);
                 names_are_data = matched.names_are_data;
-                let is_read = |field: &usize| contract.fields.get(*field).is_some_and(|field| field.ty != types::DataType::Unknown);
+                let targets = matched.read_fields(contract);
                 let drift = matched.drift.into_iter().filter(|drift| path_columns::remains(drift, &in_path));
                 drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
-                matched.fields.into_iter().map(|field| field.filter(is_read)).collect()
+                targets
             }
             None => {
                 if names.is_empty() {
@@ -91,9 +88,6 @@ pub(super) fn open(spec: &SourceSpec<'_>, format: &Csv, files: Vec<DataFile>, op
             opened.push(TextFile { file, format, has_header: *header, has_one_column, in_path });
         }
     }
-    let schema = match spec.contract {
-        Some(contract) => contract_schema(contract),
-        None => Arc::new(Schema::new(names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect::<Vec<_>>())),
-    };
+    let schema = spec.contract.map_or_else(|| text_schema(&names), contract_schema);
     Ok(TextReader::new(spec.name, schema, opened, framing, options).into_source(drift::check(spec, drifts)?))
 }

@@ -2,7 +2,8 @@
 //!
 //! The first records of a file determine its drift before the run. This finds the keys that occur later.
 
-use crate::source::drift::{Drift, HIDDEN, MAX_NAMED};
+use crate::quarantine::HIDDEN;
+use crate::source::drift::{Drift, MAX_NAMED};
 use crate::source::text::Refusal;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::METADATA;

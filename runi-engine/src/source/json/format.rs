@@ -168,12 +168,11 @@ impl TextFormat for JsonFormat {
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
         let mut cells: Vec<RawCell> = Vec::new();
         let mut positions: HashMap<String, usize> = HashMap::new();
-        let text = |cell: Cell| String::from_utf8_lossy(&cell.value(record, b'"')).into_owned();
         // This cannot fail, because its batch has already scanned the record.
         let _ = Scanner::new(record, 0, record.len()).record(&mut |key: Cell, value: Cell| {
-            let column = text(key);
+            let column = key.text(record, b'"').unwrap_or_default();
             let json = matches!(value.kind(), Kind::Number | Kind::Literal | Kind::Nested);
-            let cell = RawCell { column: column.clone(), text: (value.kind() != Kind::Null).then(|| text(value)), json };
+            let cell = RawCell { column: column.clone(), text: value.text(record, b'"'), json };
             let position = *positions.entry(column).or_insert(cells.len());
             match cells.get_mut(position) {
                 Some(earlier) => *earlier = cell,

@@ -17,6 +17,7 @@ use super::text::{Framing, Head, TextFile, TextReader, head};
 use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, parse, path_columns};
 use crate::connector::DataFile;
 use crate::error::EngineError;
+use crate::quarantine::HIDDEN;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use extra::ExtraKeys;
 use format::{JsonFormat, Key, Keys};
@@ -24,8 +25,8 @@ use runi_model::contract::Contract;
 use scan::Scanner;
 use std::sync::Arc;
 
-/// The number of records per file that determine the drift and, without a contract, the schema.
-const SAMPLE: usize = 100;
+/// The number of records per file or topic that determine the drift and, without a contract, the schema.
+pub(super) const SAMPLE: usize = 100;
 
 /// # Errors
 /// When a document is invalid, or the contract does not allow the drift.
@@ -182,7 +183,7 @@ fn differences(contract: &Contract, known: &Keys, sample: &Sample) -> Vec<Drift>
     }
     // Some data sets use values as keys, so an unknown key may be sensitive.
     if !extra.is_empty() && !contract.sensitive_fields().is_empty() {
-        extra = vec![drift::HIDDEN.to_owned()];
+        extra = vec![HIDDEN.to_owned()];
     }
     found.extend(drift::extra(extra));
     // The rules handle single records without the field. If it is missing in 100 records, the file probably has another schema.

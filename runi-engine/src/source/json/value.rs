@@ -1,13 +1,10 @@
 //! JSON values as slices of their text. They are never converted to floats or trees, so numbers keep all digits and keys keep their order.
 
 use super::scan::Scanner;
-use crate::source::cell::{Cell, Kind};
+use crate::source::cell::{Cell, Kind, MAX_BYTES};
 use crate::source::column::{Cells, ParsedColumn, RowBits};
 use arrow::array::StringViewBuilder;
 use std::borrow::Cow;
-
-/// The length of a [`Cell`] has 28 bits.
-const MAX_BYTES: usize = (1 << 28) - 1;
 
 /// The text of one value, without spaces around it. If the text is invalid, the value has no parts.
 #[derive(Debug, Clone, Copy)]

@@ -3,22 +3,19 @@
 use super::envelope::{Part, as_csv};
 use super::fetched::{Message, Messages};
 use super::{Decoder, text};
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows};
 use crate::source::cell::{Cell, Kind};
 use crate::source::column::{Cells, build};
 use crate::source::text::{Marks, Refusal, Span};
-use crate::source::{Decoded, Piece};
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use crate::source::{Decoded, MAX_RAW, Piece};
 use arrow::buffer::Buffer;
 use runi_model::ir::MessageFormat;
 use std::sync::Arc;
 
 /// A batch ends after this much text, because a small message can be large as JSON.
 const MAX_TEXT: usize = 32 << 20;
-
-/// The most bytes of a poisoned message that the quarantine gets.
-const MAX_RAW: usize = 64 << 10;
 
 const TOMBSTONE: &str = "is a tombstone, but the contract has no field `_deleted boolean`";
 
@@ -112,9 +109,8 @@ impl Piece for Batches {
             arrays.push(built.array);
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
-        let batch =
-            RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &RecordBatchOptions::new().with_row_count(Some(rows.len())))
-                .map_err(EngineError::engine(format!("cannot build a batch of source `{source}`")))?;
+        let batch = batch_of(Arc::clone(schema), arrays, rows.len())
+            .map_err(EngineError::engine(format!("cannot build a batch of source `{source}`")))?;
         let records = rows.len() + malformed.len();
         let part_cells =
             cells.chunks_exact(width.max(1)).flat_map(|row| parts.iter().filter_map(|(at, _)| row.get(*at).copied())).collect();
@@ -143,7 +139,7 @@ impl RawRecords for Originals {
         let mut cells = self.rows.get(row).map(|(_, span)| objects.raw(span.slice(&self.data))).unwrap_or_default();
         for ((at, _), cell) in parts.iter().zip(self.part_cells.iter().skip(row * parts.len())) {
             let Some(column) = schema.fields().get(*at).map(|field| field.name().clone()) else { continue };
-            let text = (cell.kind() != Kind::Null).then(|| String::from_utf8_lossy(&cell.value(&self.data, b'"')).into_owned());
+            let text = cell.text(&self.data, b'"');
             let new = RawCell { column, text, json: matches!(cell.kind(), Kind::Bare | Kind::Number | Kind::Literal | Kind::Nested) };
             match cells.iter_mut().find(|known| known.column == new.column) {
                 Some(known) => *known = new,

@@ -3,7 +3,6 @@
 use super::envelope::HEADERS;
 use super::{text, unframe};
 use crate::source::ReadOptions;
-use crate::source::cell::Cell;
 use crate::source::json::scan::Scanner;
 use crate::source::typed::guard::guarded;
 use rdkafka::message::Headers;
@@ -109,9 +108,7 @@ impl Messages {
     /// The values that are JSON objects, without the ID of a schema.
     pub(crate) fn json_objects(&self) -> impl Iterator<Item = &[u8]> {
         let is_object = |text: &&[u8]| {
-            text.len() <= super::MAX_VALUE
-                && str::from_utf8(text).is_ok()
-                && Scanner::new(text, 0, text.len()).record(&mut |_: Cell, _: Cell| {}).is_ok()
+            text.len() <= super::MAX_VALUE && str::from_utf8(text).is_ok() && Scanner::new(text, 0, text.len()).record(&mut ()).is_ok()
         };
         self.values().map(|value| unframe(value).map_or(value, |(_, body)| body)).filter(is_object)
     }

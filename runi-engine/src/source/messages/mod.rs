@@ -14,7 +14,7 @@ pub(crate) use envelope::DELETED;
 pub(crate) use fetched::Messages;
 pub(crate) use protobuf::BUILT_IN;
 
-use super::json::objects;
+use super::json::{SAMPLE, objects};
 use super::text::{Head, Span, TextFormat};
 use super::{Drift, Piece, ReadOptions, SourceSpec};
 use crate::connector::kafka::{Registered, Registry};
@@ -26,9 +26,6 @@ use prost_reflect::{FileDescriptor, MessageDescriptor};
 use runi_model::ir::{MessageFormat, Topic};
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex};
-
-/// The number of messages that are checked for drift before a topic is read.
-const SAMPLE: usize = 100;
 
 /// The most bytes of a value, also as JSON.
 const MAX_VALUE: usize = 16 << 20;

@@ -11,14 +11,12 @@ use super::cell::{Cell, Kind};
 use super::drift::{self, ColumnMatch, Drift};
 use super::path_columns::PathValues;
 use super::text::{Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader};
-use super::{OpenSource, ReadOptions, SourceSpec, contract_schema};
+use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, text_schema};
 use crate::connector::DataFile;
 use crate::error::EngineError;
 use crate::rows::RawCell;
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use runi_model::types;
+use arrow::datatypes::{DataType, SchemaRef};
 use std::ops::Range;
-use std::sync::Arc;
 
 /// The columns of a table, compared with the contract.
 pub(crate) struct Columns {
@@ -37,17 +35,14 @@ impl Columns {
     /// When the contract does not allow the drift.
     pub(crate) fn new(spec: &SourceSpec<'_>, names: Vec<String>) -> Result<Self, EngineError> {
         let Some(contract) = spec.contract else {
-            let fields: Vec<Field> = names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect();
-            let targets = (0..names.len()).map(Some).collect();
-            let schema = Arc::new(Schema::new(fields));
+            let (schema, targets) = (text_schema(&names), (0..names.len()).map(Some).collect());
             return Ok(Self { names, schema, targets, drift: Vec::new(), names_are_data: false, has_unique_keys: false });
         };
         let matched = ColumnMatch::by_name(contract, &names);
-        let is_read = |field: &usize| contract.fields.get(*field).is_some_and(|field| field.ty != types::DataType::Unknown);
         Ok(Self {
             names,
             schema: contract_schema(contract),
-            targets: matched.fields.into_iter().map(|field| field.filter(is_read)).collect(),
+            targets: matched.read_fields(contract),
             drift: drift::check(spec, matched.drift)?,
             names_are_data: matched.names_are_data,
             has_unique_keys: false,

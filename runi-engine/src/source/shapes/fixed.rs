@@ -92,7 +92,7 @@ impl TextFormat for Arc<Columns> {
         let mut cells = Vec::new();
         // This cannot fail, because its batch has already split the record.
         let _ = self.cells(record, 0, |column, cell| {
-            let text = (cell.kind() != Kind::Null).then(|| String::from_utf8_lossy(cell.bytes(record)).into_owned());
+            let text = cell.text(record, b'"');
             cells.push(RawCell { column: self.names.get(column).cloned().unwrap_or_default(), text, json: false });
         });
         cells

@@ -25,11 +25,11 @@ use super::names::Names;
 use super::shapes::Stored;
 use super::text::{self, Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader};
 use super::typed::guard::guarded;
-use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, path_columns};
+use super::{OpenSource, ReadOptions, SourceSpec, contract_schema, path_columns, text_schema};
 use crate::connector::DataFile;
 use crate::error::EngineError;
 use crate::rows::RawCell;
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::datatypes::{DataType, Schema};
 use bytes::Bytes;
 use runi_model::diagnostics::run::BAD_INPUT;
 use runi_model::diagnostics::shapes::{NO_SHEET, PROTECTED_WORKBOOK, WORKBOOK_TOO_LARGE};
@@ -103,7 +103,7 @@ pub(super) fn open(
     files.retain(|file| !file.name.rsplit('/').next().is_some_and(|name| name.starts_with("~$")));
     let (several, mut drifts, mut opened) = (files.len() > 1, Vec::new(), Vec::new());
     let mut schema = spec.contract.map(contract_schema);
-    let is_sensitive = spec.contract.is_some_and(|contract| !contract.sensitive_fields().is_empty());
+    let is_sensitive = spec.has_sensitive_fields();
     for file in files {
         let Header { columns, first_row } =
             with_workbook((spec.name, &file.name, sheet), text::whole(spec.name, &file, MAX_FILE + 1)?, |workbook| {
@@ -118,8 +118,7 @@ pub(super) fn open(
         if let Some(name) = names.iter().map(String::as_str).filter(is_read).collect::<Names>().duplicate() {
             return Err(spec.bad_input(&file.name, format!("has the column `{name}` twice; if the header has two rows, write `header=2`")));
         }
-        let own = || Arc::new(Schema::new(names.iter().map(|name| Field::new(name, DataType::Utf8View, true)).collect::<Vec<_>>()));
-        let schema = schema.get_or_insert_with(own);
+        let schema = schema.get_or_insert_with(|| text_schema(&names));
         let matched = match spec.contract {
             Some(_) if names.is_empty() => ColumnMatch { drift: vec![Drift::NoHeader], ..ColumnMatch::default() },
             Some(contract) => ColumnMatch::by_name(contract, &names),
@@ -236,10 +235,7 @@ impl TextFormat for SheetFormat {
     }
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
-        let raw = |(cell, name): (Cell, &String)| {
-            let text = (cell.kind() != Kind::Null).then(|| String::from_utf8_lossy(&cell.value(record, b'"')).into_owned());
-            RawCell { column: name.clone(), text, json: false }
-        };
+        let raw = |(cell, name): (Cell, &String)| RawCell { column: name.clone(), text: cell.text(record, b'"'), json: false };
         self.cells(record, Span { start: 0, end: record.len() as u32 }).zip(&self.names).map(raw).collect()
     }
 

@@ -1,22 +1,18 @@
 //! Converts a piece of text to batches, one after another.
 
 use super::{Marks, Refusal, Span, TextFile, TextFormat, TextPiece};
+use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows, Unpack};
 use crate::source::cell::Cell;
 use crate::source::column::{Cells, build};
 use crate::source::path_columns::Constant;
 use crate::source::shapes::{file_cells, notation};
-use crate::source::{Decoded, Drift, Piece, even_batch_rows};
-use arrow::array::RecordBatch;
+use crate::source::{Decoded, Drift, MAX_RAW, Piece, even_batch_rows};
 use arrow::buffer::Buffer;
-use arrow::record_batch::RecordBatchOptions;
 use memchr::{memchr, memchr_iter};
 use std::borrow::Cow;
 use std::sync::Arc;
-
-/// The maximum number of bytes that are stored of a malformed record.
-const MAX_RAW: usize = 64 << 10;
 
 /// Decodes a piece batch by batch.
 pub(super) struct TextBatches<F> {
@@ -119,16 +115,15 @@ impl<F: TextFormat> TextPiece<F> {
         let mut failures = Vec::new();
         for (column, field) in schema.fields().iter().enumerate() {
             let cells = Cells { data: &data, cells, width: schema.fields().len(), column, rows, quote };
-            let (array, failed) = match (self.file.in_path.get(field.name()), self.file.file.notation()) {
-                (None, Some(own)) => notation::build(own, field.data_type(), &cells).map(|built| (built.array, built.failures))?,
+            let built = match (self.file.in_path.get(field.name()), self.file.file.notation()) {
+                (None, Some(own)) => notation::build(own, field.data_type(), &cells)?,
                 (Some(text), _) => Constant::new(field.data_type(), text.as_deref())?.repeat(rows)?,
-                (None, None) => build(field.data_type(), &cells).map(|built| (built.array, built.failures))?,
+                (None, None) => build(field.data_type(), &cells)?,
             };
-            arrays.push(array);
-            failures.extend(failed.map(|rows| CellFailures { column, rows }));
+            arrays.push(built.array);
+            failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)
+        let batch = batch_of(Arc::clone(schema), arrays, rows)
             .map_err(EngineError::engine(format!("cannot build a batch of source `{}`", self.shared.source)))?;
         let valid_records = (!malformed.is_empty()).then(|| {
             let mut malformed = malformed.iter().copied().peekable();
@@ -147,13 +142,10 @@ impl<F: TextFormat> TextPiece<F> {
         self.records_before + record as u64 + 1
     }
 
-    fn line_of(&self, record: usize) -> u64 {
-        self.lines_before + self.lines.before(&self.data, self.span(record).start as usize) + 1
-    }
-
     /// `None` if the records have no lines.
     fn known_line(&self, record: usize) -> Option<u64> {
-        (!self.file.format.is_binary() && !self.file.file.is_document()).then(|| self.line_of(record))
+        let has_lines = !self.file.format.is_binary() && !self.file.file.is_document();
+        has_lines.then(|| self.lines_before + self.lines.before(&self.data, self.span(record).start as usize) + 1)
     }
 
     fn drifted(&self, record: usize, contract: String, drift: &Drift) -> EngineError {

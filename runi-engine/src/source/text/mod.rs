@@ -263,13 +263,10 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
     fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
         let mut state = lock(&self.state);
         loop {
-            let mut current = match state.current.take() {
-                Some(current) => current,
-                None => match self.open_next(&mut state)? {
-                    Some(current) => current,
-                    None => return Ok(None),
-                },
-            };
+            if state.current.is_none() {
+                state.current = self.open_next(&mut state)?;
+            }
+            let Some(mut current) = state.current.take() else { return Ok(None) };
             let (piece, ended) = self.next_piece(&mut current, state.next_seq)?;
             if ended {
                 state.finished.push(current.input.close(current.records)?);

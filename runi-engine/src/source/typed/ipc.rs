@@ -263,9 +263,6 @@ impl SourceReader for IpcReader {
 
     fn position(&self) -> (u64, u64) {
         let state = lock(&self.state);
-        if state.file >= self.files.len() {
-            return (self.bytes, self.bytes);
-        }
         (self.files.iter().take(state.file).map(|file| file.file.bytes).sum(), self.bytes)
     }
 }

@@ -6,9 +6,9 @@ use crate::error::EngineError;
 use crate::json;
 use crate::rows::{CellFailures, RawCell};
 use crate::source::cell::{Cell, Kind};
-use crate::source::column::{self, Cells};
+use crate::source::column::{self, Cells, ParsedColumn};
 use crate::source::path_columns::Constant;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{can_cast_types, cast, nullif};
@@ -81,14 +81,14 @@ impl Layout {
         let mut failures = Vec::new();
         let mut arrays = Vec::with_capacity(self.origins.len());
         for (column, (origin, field)) in self.origins.iter().zip(self.schema.fields()).enumerate() {
-            let (array, failed) = match origin {
+            let built = match origin {
                 ColumnSource::Column(index) => cast_exactly(read.column(*index), field.data_type())?,
                 ColumnSource::Text(index) => parse(read.column(*index), field.data_type())?,
                 ColumnSource::Constant(constant) => constant.repeat(rows)?,
-                ColumnSource::Nothing => (new_null_array(field.data_type(), rows), None),
+                ColumnSource::Nothing => ParsedColumn { array: new_null_array(field.data_type(), rows), failures: None },
             };
-            arrays.push(array);
-            failures.extend(failed.map(|rows| CellFailures { column, rows }));
+            arrays.push(built.array);
+            failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
         let batch = batch_of(Arc::clone(&self.schema), arrays, rows).map_err(cast_error())?;
         Ok((batch, failures))
@@ -100,7 +100,7 @@ fn cast_error<E: std::fmt::Display>() -> impl FnOnce(E) -> EngineError {
 }
 
 /// As [`cast_exactly`], for texts. A cast of Arrow would round them.
-fn parse(texts: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
+fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, EngineError> {
     let texts = cast(texts, &DataType::Utf8View).map_err(cast_error())?;
     let mut data = Vec::new();
     let mut cell = |text: &str| {
@@ -111,17 +111,17 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<BooleanBuf
     };
     let cells: Vec<Cell> =
         texts.as_string_view().iter().map(|text| text.filter(|text| !text.is_empty()).map_or(Cell::NULL, &mut cell)).collect();
-    let built = column::build(ty, &Cells { data: &data.into(), cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' })?;
-    Ok((built.array, built.failures))
+    column::build(ty, &Cells { data: &data.into(), cells: &cells, width: 1, column: 0, rows: cells.len(), quote: b'"' })
 }
 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also returned.
-fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
+fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, EngineError> {
     if column.data_type() == ty {
-        return Ok((Arc::clone(column), None));
+        return Ok(ParsedColumn { array: Arc::clone(column), failures: None });
     }
     if json::has_json(ty) {
-        let (texts, lost) = cast_exactly(column, json::stored(&Field::new("", ty.clone(), true)).data_type())?;
+        let ParsedColumn { array: texts, failures: lost } =
+            cast_exactly(column, json::stored(&Field::new("", ty.clone(), true)).data_type())?;
         let (out, invalid) = json::convert(&texts, ty).map_err(cast_error())?;
         return without(out, Some(lost.into_iter().fold(invalid, |invalid, lost| &invalid | &lost)));
     }
@@ -143,12 +143,11 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<(ArrayRef, Option<Bo
 }
 
 /// Replaces the lost values by null.
-fn without(out: ArrayRef, lost: Option<BooleanBuffer>) -> Result<(ArrayRef, Option<BooleanBuffer>), EngineError> {
-    match lost.filter(|lost| lost.count_set_bits() > 0) {
-        None => Ok((out, None)),
-        Some(lost) => {
-            let out = nullif(&out, &arrow::array::BooleanArray::new(lost.clone(), None)).map_err(cast_error())?;
-            Ok((out, Some(lost)))
-        }
-    }
+fn without(out: ArrayRef, lost: Option<BooleanBuffer>) -> Result<ParsedColumn, EngineError> {
+    let failures = lost.filter(|lost| lost.count_set_bits() > 0);
+    let array = match &failures {
+        Some(lost) => nullif(&out, &BooleanArray::new(lost.clone(), None)).map_err(cast_error())?,
+        None => out,
+    };
+    Ok(ParsedColumn { array, failures })
 }

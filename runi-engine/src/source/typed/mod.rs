@@ -45,21 +45,15 @@ use std::sync::Arc;
 /// # Errors
 /// When there is no file or table, or a file is not valid Parquet.
 pub(crate) fn footers(spec: &SourceSpec<'_>) -> Result<Option<Vec<ArrowReaderMetadata>>, EngineError> {
-    if spec.location.scheme().is_some() || spec.location.encryption_key().is_some() {
+    if spec.location.scheme().is_some() || spec.location.encryption_key().is_some() || spec.location.is_shaped() {
         return Ok(None);
     }
     let files = match spec.location.format {
-        Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return Ok(None),
-        _ if spec.location.is_shaped() => return Ok(None),
-        Format::Parquet { .. } => connector::list_files(spec)?,
-        Format::Delta => match delta::list_files(spec)? {
-            Some(files) => files,
-            None => return Ok(None),
-        },
-        Format::Csv(_) | Format::Json { .. } | Format::Arrow | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => {
-            return Ok(None);
-        }
+        Format::Parquet { .. } => Some(connector::list_files(spec)?),
+        Format::Delta => delta::list_files(spec)?,
+        _ => None,
     };
+    let Some(files) = files else { return Ok(None) };
     if spec.location.format != Format::Delta && files.iter().any(|file| hive::values(&file.name).next().is_some()) {
         return Ok(None);
     }
@@ -148,12 +142,10 @@ impl Fields {
         let names: Vec<String> = source.fields().iter().map(|field| field.name().clone()).collect();
         let matched = ColumnMatch::by_name(contract, &names);
         let schema = contract_schema(contract);
-        let mut drift = matched.drift;
+        let (targets, mut drift) = (matched.read_fields(contract), matched.drift);
         let mut columns = vec![None; contract.fields.len()];
-        for (column, target) in source.fields().iter().zip(&matched.fields) {
-            let Some(index) = target.filter(|index| contract.fields.get(*index).is_some_and(|field| field.ty != DataType::Unknown)) else {
-                continue;
-            };
+        for (column, target) in source.fields().iter().zip(targets) {
+            let Some(index) = target else { continue };
             let stored = crate::json::stored(schema.field(index));
             let wanted = stored.data_type();
             // A contract must be able to read what it has written. A cell that does not fit is quarantined.
