@@ -183,6 +183,38 @@ def intervals(args, root):
     space.write("in/2026-01-01.csv", "id,amount\n3,7\n")
     space.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
     space.expect("select id from renamed order by id", ["1", "3"])
+    # Only a table without rows can get a column that each row needs.
+    space.write("in/2026-01-01.csv", "id,amount,shop\n3,7,9\n")
+    wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
+    for name, content in files(wider, scenario("Load", source, text)).items():
+        space.write(name, content)
+    day = ["run", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]
+    space.fails("`shop` must not be null", *day)
+    space.expect("delete from renamed", [])
+    space.run(*day)
+    space.expect("select shop from renamed", ["9"])
+
+
+def swapped_tables(args, root):
+    """No load takes the rows of another one for its own, whichever names their tables have had."""
+    source = 'type=csv, path="in/${start}.csv", contract=Order'
+    space = Databases(args, root, {f"in/2026-01-0{day}.csv": f"id,amount\n{day},5\n" for day in (1, 2, 3)})
+
+    def load(table, day):
+        write = "  @interval(day)\n" + sinks(table, "contract=Order, mode=append")
+        for name, content in files(ORDER, scenario("Load", source, write)).items():
+            space.write(name, content)
+        return "run", "--start", f"2026-01-0{day}", "--end", f"2026-01-0{day}", "--again"
+
+    space.run(*load("orders", 1))
+    space.expect("alter table orders rename to kept", [])
+    space.run(*load("orders", 2))
+    for day in (2, 3, 1):
+        space.run(*load("kept", day))
+    space.expect("select id from kept order by id", ["1", "2", "3"])
+    space.expect("drop table orders; alter table kept rename to orders", [])
+    space.fails("somebody has changed them", *load("orders", 2))
+    space.expect("select id from orders order by id", ["1", "2", "3"])
 
 
 # Stands for `duckdb`. At the first commit, it runs `MEANWHILE`, and kills Runi. DuckDB is the first of the three systems to commit.
@@ -379,5 +411,5 @@ if __name__ == "__main__":
         parser.add_argument(name, required=True)
     parser.add_argument("tests", nargs="*")
     tests = [every_type, modes, positions, intervals, kills, refusals, invalid_cells, erasure, untrusted_files, contracts_of_tables, logins]
-    tests += [emptied_by_runi, foreign_keys, interrupts]
+    tests += [emptied_by_runi, foreign_keys, interrupts, swapped_tables]
     run_together("MariaDB, SQLite and DuckDB", tests, parser.parse_args())

@@ -348,6 +348,7 @@ fn a_forged_journal_removes_only_files_of_partitions() {
 fn a_directory_does_not_leave_out_the_files_of_hive() {
     let space = Space::rows_with("id,name\n1,Ann\n", &[("data/rows.csv", "data")]);
     space.write("data/README", "Rows.\n");
+    space.write("data/20260105_DONE", "");
     space.runi(&["run"]).exits(0);
     space.write("data/000000_0", "id,name\n2,Bob\n");
     space.runi(&["run"]).exits(1).stderr_has(&["`000000_0`", "`path=\"data/**/*\"`"]);

@@ -116,8 +116,25 @@ fn days_that_another_program_has_undone_are_not_taken_for_done() {
     restore_as_another_program(&space);
     let days = ["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04"];
     space.runi(&days).exits(1).stderr_has(&["`runi table restore out/sales --to 2 --yes`"]);
+    // The commit of a new day would hide the restore.
+    space.write("in/2026-01-05.csv", "id,day,amount\n5,2026-01-05,50\n");
+    let versions = space.files("out/sales/_delta_log").len();
+    space.runi(&["run", "load-sales", "--start", "2026-01-05", "--end", "2026-01-05"]).exits(1).stderr_has(&["error[E0811]"]);
+    assert_eq!(space.files("out/sales/_delta_log").len(), versions);
     runi(&space, &["table", "restore", "out/sales", "--to", "2", "--yes"]);
     runi(&space, &days);
+    assert_eq!(total(&space), TOTAL);
+}
+
+#[test]
+fn a_restore_that_another_one_has_undone_does_not_count() {
+    let space = space();
+    restore_as_another_program(&space);
+    let last = space.json_lines("out/sales/_delta_log/00000000000000000003.json");
+    let add = serde_json::json!({ "add": last.iter().find_map(|action| action.get("add")) });
+    let info = serde_json::json!({ "commitInfo": { "timestamp": 0, "operation": "RESTORE", "operationParameters": { "version": "3" } } });
+    space.write("out/sales/_delta_log/00000000000000000005.json", format!("{info}\n{add}\n"));
+    runi(&space, &["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04"]);
     assert_eq!(total(&space), TOTAL);
 }
 

@@ -166,9 +166,9 @@ fn without_suffix(revision: &str) -> &str {
 /// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what a pull request is compared with.
 fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
     let target = |full: &str| Some(repo.try_find_reference(full).ok()??.peel_to_id().ok()?.detach());
-    let Some(tagged) = target(&format!("refs/tags/{name}")) else { return Ok(()) };
-    let mut branches = ["heads", "remotes", "remotes/origin"].map(|kind| format!("refs/{kind}/{name}")).into_iter();
-    let branch = branches.find(|branch| target(branch).is_some_and(|id| id != tagged));
+    let Some(tagged) = target(&format!("refs/tags/{name}")).filter(|_| name != "HEAD") else { return Ok(()) };
+    let branches = ["heads", "remotes", "remotes/origin"].map(|kind| format!("refs/{kind}/{name}")).into_iter();
+    let branch = branches.chain([format!("refs/remotes/{name}/HEAD")]).find(|branch| target(branch).is_some_and(|id| id != tagged));
     branch.map_or(Ok(()), |branch| Err(GitError::TagAndBranch { name: name.to_owned(), branch }))
 }
 

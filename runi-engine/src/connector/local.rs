@@ -166,6 +166,8 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
             return Err(spec.bad_input(pattern, "is a Delta table, whose files also have rows that were deleted; write `type=delta`"));
         }
         walk(&full, false, &mut paths)?;
+        // Programs leave empty files such as `20260105_DONE` to tell that they have ended.
+        paths.retain(|path| path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0));
         paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
     } else if full.is_file() {
         paths.push(full);

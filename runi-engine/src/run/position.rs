@@ -16,7 +16,7 @@ use crate::source::{Read, ReadBefore, Seen};
 use chrono::{DateTime, Utc};
 use runi_model::diagnostics::quoted_list;
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{Format, Pipeline, Route, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -240,11 +240,16 @@ impl Start {
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its position from a table with another path.
+    /// Whether `since=COLUMN` has got its position from a table with another path. A database may move to another server, and machines may
+    /// know its server by different names.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode { since: Some(since), location, .. }) = source(pipeline, &input.name) else { return false };
+        let has_server = matches!(location.format, Format::Postgres { .. } | Format::Database { connection: Some(_), .. });
+        // The scheme and the server are the first three parts of `postgres://host/database/table`.
+        let server = if has_server { 3 } else { 0 };
+        let is_same = |earlier: &String| earlier.split('/').skip(server).eq(place(pipeline, input).split('/').skip(server));
         let has_position = self.read.read.values.contains_key(&position_name(&input.name, since)) && !self.searched.is_empty();
-        location.format.is_table() && has_position && !self.accepts_gaps && !self.searched.contains(place(pipeline, input))
+        location.format.is_table() && has_position && !self.accepts_gaps && !self.searched.iter().any(is_same)
     }
 
     /// What a run has read for the first time.

@@ -57,11 +57,15 @@ pub(crate) fn check_kept_rows(checker: &ScenarioChecker<'_, '_>, endpoint: &Endp
 /// Warns of `mode=replace` by columns whose values several intervals have in common.
 pub(crate) fn check_replaced(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint, by: &[String], cols: &[TracedColumn], place: &Place) {
     let (Some(unit), Some(location)) = (checker.scenario.interval.as_ref().map(|unit| unit.value), &endpoint.location) else { return };
+    let names_time = |name: &str| {
+        let names_day = ["dt", "ds"].contains(&name) || name.contains("date") || name.contains("day");
+        name.contains(unit.as_str()) || name.contains("time") || names_day && unit != IntervalUnit::Hour
+    };
     let may_have_interval = |col: &TracedColumn| match col.column.ty {
         DataType::Timestamp { .. } | DataType::Unknown => true,
         DataType::Date => unit != IntervalUnit::Hour,
         // A number or a text can stand for a time, too.
-        _ => !col.is_unchanged() || col.column.name.to_lowercase().contains(unit.as_str()),
+        _ => !col.is_unchanged() || names_time(&col.column.name.to_lowercase()),
     };
     let is_shared = !by.is_empty() && by.iter().all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
     if endpoint.mode == Mode::Replace && is_shared && of_any_interval(&location.path) == location.path {

@@ -87,14 +87,15 @@ fn revisions_that_are_not_commits_are_rejected() {
 fn a_tag_cannot_pass_for_a_branch() {
     let (repo, ids) = history();
     repo.git(&["update-ref", "refs/remotes/origin/next", &ids[0]]);
-    for tag in ["main", "origin/next", "next", "release/2026"] {
-        repo.git(&["tag", tag, &ids[2]]);
+    repo.git(&["symbolic-ref", "refs/remotes/fork/HEAD", "refs/remotes/origin/next"]);
+    for tag in ["main", "origin/next", "next", "fork", "HEAD", "release/2026"] {
+        repo.git(&["update-ref", &format!("refs/tags/{tag}"), &ids[2]]);
     }
     let repository = repo.open();
-    for revision in ["main", "main~1", "origin/next", "next"] {
+    for revision in ["main", "main~1", "origin/next", "next", "fork"] {
         assert_eq!(repository.resolve(revision).unwrap_err().code().id, "E0906", "{revision}");
     }
-    for (revision, id) in [("refs/heads/main", &ids[3]), ("refs/tags/main", &ids[2]), ("release/2026", &ids[2])] {
+    for (revision, id) in [("HEAD", &ids[3]), ("refs/heads/main", &ids[3]), ("refs/tags/main", &ids[2]), ("release/2026", &ids[2])] {
         assert_eq!(repository.resolve(revision).unwrap().id.to_string(), *id);
     }
 }

@@ -6,7 +6,7 @@
 use super::changes::Changes;
 use super::session::{LOAD, Relation, Session, StagedRows, has_row, number, refused};
 use super::site::Address;
-use super::state::{self, Logged, MASK_KEY, Position, State};
+use super::state::{self, INHERITED, Logged, MASK_KEY, Position, State};
 use crate::connector::{LATER, staged};
 use crate::sink::{Batch, Decision, Ending, LastBatch, NO_POSITION, SinkSpec, TableState};
 use runi_model::ir::{Location, WriteMode};
@@ -155,9 +155,13 @@ impl Load {
             session.execute(&format!("delete from {name} where {LOAD} = {earlier}"))?;
         }
         let mut last = state.last_number(session)?;
-        if last == 0 && target.column(LOAD).is_some() {
-            // The table may be a copy of another one, whose loads had the same numbers.
-            last = number(session, &format!("select max({LOAD}) from {name}"))?.unwrap_or(0).max(0);
+        if last == 0
+            && target.column(LOAD).is_some()
+            && let Some(inherited) = state.inherited(session)?
+        {
+            // The table may be a copy from another database, whose loads had the same numbers.
+            last = inherited.max(0);
+            state.store(session, &Position::new(INHERITED.to_owned(), inherited, &[]))?;
         }
         // Somebody may swap two tables. Then a load must not find the rows of another one under its number.
         let number = last.max(state.greatest_number(session)?).saturating_add(1);

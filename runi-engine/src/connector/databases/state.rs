@@ -9,6 +9,7 @@ use runi_model::sql::literal;
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::io;
+use uuid::Uuid;
 
 const LOADS: &str = "runi_loads";
 const INTERVALS: &str = "runi_intervals";
@@ -16,6 +17,9 @@ const POSITIONS: &str = "runi_positions";
 
 /// The series in [`POSITIONS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
+
+/// The series in [`POSITIONS`] whose ID is the result of [`State::inherited`].
+pub(super) const INHERITED: &str = "inherited";
 
 /// The series in [`POSITIONS`] that exists if Runi has left the table with rows.
 const HAS_ROWS: &str = "has rows";
@@ -111,9 +115,10 @@ impl State {
 
     /// Removes what was stored about an earlier table of this name.
     pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
-        let mut tables = [&self.loads, &self.intervals, &self.positions].into_iter();
-        let is_held = session.is_held();
-        tables.try_for_each(|table| session.define(&format!("delete from {table} where target = {} and {is_held}", self.target)))
+        let own = format!("where target = {} and {}", self.target, session.is_held());
+        // Its rows may be in a table with another name now, so the numbers of its loads must stay taken.
+        session.define(&format!("update {} set target = '{}' {own}", self.loads, Uuid::now_v7()))?;
+        [&self.intervals, &self.positions].into_iter().try_for_each(|table| session.define(&format!("delete from {table} {own}")))
     }
 
     /// Whether somebody else has removed all rows. In these systems, a table that was dropped and created again looks the same.
@@ -141,15 +146,23 @@ impl State {
         Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
     }
 
+    /// The greatest number of a load that the rows had before the first load under this name. The table must have the column [`LOAD`].
+    pub(super) fn inherited(&self, session: &mut dyn Session) -> io::Result<Option<i64>> {
+        if self.last_number(session)? == 0 {
+            return number(session, &format!("select max({LOAD}) from {}", self.table));
+        }
+        self.position_id(session, INHERITED)
+    }
+
     /// The last load of a series. If the sink `appends`, the rows show their loads, also those from before the table was renamed or copied.
     pub(super) fn last_of(&self, session: &mut dyn Session, series: &str, appends: bool) -> io::Result<Option<Logged>> {
-        let Self { loads, target, table, .. } = self;
+        let Self { loads, table, .. } = self;
         let own = logged(session, &format!("{} order by number desc limit 1", self.rows(loads, series)))?.pop();
         if own.is_some() || !appends {
             return Ok(own);
         }
-        let first = number(session, &format!("select min(number) from {loads} where target = {target}"))?.unwrap_or(i64::MAX);
-        let last = format!("select max(number) from {loads} where series = {} and number < {first} group by target", literal(series));
+        let Some(inherited) = self.inherited(session)? else { return Ok(None) };
+        let last = format!("select max(number) from {loads} where series = {} and number <= {inherited} group by target", literal(series));
         for load in logged(session, &format!("{loads} where series = {} and number in ({last}) order by number desc", literal(series)))? {
             let count = number(session, &format!("select count(*) from {table} where {LOAD} = {}", load.number))?;
             if count.is_some_and(|count| (1..=load.rows).contains(&count)) {

@@ -131,10 +131,13 @@ impl Load {
         // Somebody may have emptied the table to load it again.
         let has_rows = !self.is_new && !session.query(format!("select from {} limit 1", self.table), &[])?.is_empty();
         if earlier.is_empty() && has_rows && self.mode == WriteMode::Append && target.is_some_and(|target| target.takes_copy) {
-            // A table that was renamed has the rows of loads into a table that does not exist any more.
+            // A table that was renamed has the rows of loads into a table that does not exist any more. All loads of a run have the same
+            // `xmin`, so their sizes tell them apart.
             let query = format!(
-                "select number, rows, inputs, scenario from {STATE}.loads l where case when series <> $1 then false \
-                 when to_regclass(target) is null then exists (select from {} t where t.xmin = l.xmin) end order by number desc limit 1",
+                "select number, rows, inputs, scenario from (select distinct on (target) *, xmin as mark from {STATE}.loads \
+                 where case when series = $1 then to_regclass(target) is null end order by target, number desc) l, \
+                 lateral (select count(*) as found from {} t where t.xmin = l.mark) c where found > 0 \
+                 order by found = rows desc, number desc limit 1",
                 self.table
             );
             earlier = session.query(query, &[&self.series])?;

@@ -7,7 +7,7 @@ use super::data_file::{NewFile, file_id, with_original_paths};
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::position::{Positions, StagedPosition};
 use super::replace::Replaced;
-use super::restore::{Undo, is_undone};
+use super::restore::{Undo, foreign_restore, is_undone};
 use super::series::{Earlier, MASK_KEY, Marks};
 use super::step::write_synced;
 use super::storage::Placed;
@@ -188,6 +188,12 @@ impl Change {
             let why = "another program has restored an earlier version of the table, but not its position; restore the same version again with \
                        `runi table restore`";
             return Err(CommitError::Refused(why.to_owned()));
+        }
+        // After this commit, nobody would notice the restore.
+        if let Some(found) = found.as_ref().filter(|_| batch.is_only && !batch.is_anew)
+            && let Some(why) = foreign_restore(found, &self.table.path.to_string_lossy()).await?
+        {
+            return Err(CommitError::Refused(why));
         }
         let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
         match decided.map_err(|why| CommitError::Refused(why.to_owned()))? {

@@ -85,30 +85,39 @@ pub(super) async fn is_undone(table: &DeltaTable, marks: &Marks, commit: Earlier
 
 /// Fails if another program has undone the last run. The notes of its interval would still say that it is done.
 pub(crate) fn check_restores(target: &Target<'_>) -> Result<(), EngineError> {
-    let is_own = |entry: &str| entry.contains("\"runi.run\"") || entry.contains(UPKEEP) && entry.contains("\"RESTORE\"");
     let path = &target.location.path;
-    let Some(to) = ask(target, path, |table| async move { restored_before(&table, is_own).await })? else { return Ok(()) };
-    let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
-    let why = format!(
-        "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
-         again: `runi table restore {path} --to {version} --yes`"
-    );
-    Err(EngineError::sink(path, why))
+    let found = ask(target, path, |table| async move { foreign_restore(&table, path).await })?;
+    found.map_or(Ok(()), |why| Err(EngineError::sink(path, why)))
+}
+
+/// The same, as a sentence for the user.
+pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResult<Option<String>> {
+    let is_own = |entry: &str| entry.contains("\"runi.run\"") || entry.contains(UPKEEP) && entry.contains("\"RESTORE\"");
+    Ok(restored_before(table, is_own).await?.map(|to| {
+        let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
+        format!(
+            "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
+             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run the lost intervals with `--again`"
+        )
+    }))
 }
 
 /// Finds a restore that has undone the last entry for which `is_commit` holds. The result has its version, unless it went back to a time.
 async fn restored_before(table: &DeltaTable, is_commit: impl Fn(&str) -> bool) -> DeltaResult<Option<Option<u64>>> {
-    let mut restored: Vec<Option<u64>> = Vec::new();
-    for version in (0..=table.snapshot()?.version()).rev() {
+    let latest = table.snapshot()?.version();
+    // The version from which the rows of the table come. A restore that another one has undone does not count.
+    let mut origin = Some(latest);
+    for version in (0..=latest).rev() {
         // The log may no longer have old entries.
         let Some(entry) = table.log_store().read_commit_entry(version).await? else { break };
+        let is_kept = origin >= Some(version);
         if is_commit(&String::from_utf8_lossy(&entry)) {
-            return Ok(restored.into_iter().find(|to| to.is_none_or(|to| to < version)));
+            return Ok((!is_kept).then_some(origin));
         }
-        for action in actions(&entry, version)? {
+        for action in actions(&entry, version)?.iter().filter(|_| is_kept) {
             if let Some(info) = action.get("commitInfo").filter(|info| info.get("operation").is_some_and(|name| name == "RESTORE")) {
                 let to = info.get("operationParameters").and_then(|parameters| parameters.get("version"));
-                restored.push(to.and_then(|to| to.as_u64().or_else(|| to.as_str()?.parse().ok())));
+                origin = to.and_then(|to| to.as_u64().or_else(|| to.as_str()?.parse().ok()));
             }
         }
     }
