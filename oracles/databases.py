@@ -395,11 +395,31 @@ Scenario: Load a day
     sql("drop table tests.copy")
     assert run_all() == 10
     assert sql("table tests.copy order by id") == sql("table tests.orders order by id")
-    # A table with a new name still knows the rows of each day.
-    sql("alter table tests.copy rename to renamed; update tests.orders set amount = 99 where id % 50 = 0")
+    # A table with a new name gets no day twice, and loses none.
+    sql("alter table tests.copy rename to renamed; create view tests.copy as table tests.renamed")
     space.write("features/days.dsl", scenario.replace("tests.copy", "tests.renamed"))
-    assert run_all() == 10
+    assert "under another name" in space.run("run", "--start", "2026-01-01", "--end", "2026-01-10", exit=1)
+    sql("insert into tests.orders values (999, 1, '2026-01-11Z')")
+    space.run("run", "--start", "2026-01-11", "--end", "2026-01-11")
     assert sql("table tests.renamed order by id") == sql("table tests.orders order by id")
+
+
+def moved_server(args, root):
+    """The position of `since=COLUMN` stays with its table when the server gets another name."""
+    sql("drop schema if exists tests cascade; create schema tests; create table tests.source as select 1 as id, 5 as amount")
+    scenario = """Feature: New
+
+Scenario: Load
+  @source(type=postgres, connection=shop, table="tests.source", contract=Order, since=id) as orders
+  @sink(type=postgres, connection=shop, table="tests.copy", contract=Order, mode=append)
+"""
+    space = Workspace(args, root, {"contracts/order.contract": ORDERS, "features/new.dsl": scenario})
+    space.run("run")
+    assert "localhost" in args.url
+    space.write("Runi.toml", space.read("Runi.toml").replace("localhost", "127.0.0.1"))
+    sql("insert into tests.source values (2, 6)")
+    space.run("run")
+    assert sql("table tests.copy order by id") == sql("table tests.source order by id")
 
 
 def contracts(args, root):
@@ -439,7 +459,7 @@ def main():
     parser.add_argument("tests", nargs="*")
     args = parser.parse_args()
     tests = [every_type, every_value, every_mode, refusals, kills, first_loads, kinds_of_tables, lost_transactions, strange_values, names]
-    for test in tests + [snapshots, unique_keys, foreign_keys, days, other_machines, hashed_keys, contracts, encryption]:
+    for test in tests + [snapshots, unique_keys, foreign_keys, days, moved_server, other_machines, hashed_keys, contracts, encryption]:
         if args.tests and test.__name__ not in args.tests:
             continue
         with tempfile.TemporaryDirectory() as directory:

@@ -175,20 +175,22 @@ def intervals(args, root):
     space.expect("select id from orders", ["1", "1"])
     space.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--again")
     space.expect("select id from orders order by id", ["1", "2"])
-    # A table with a new name still knows the rows of each day.
+    # A table with a new name gets no day twice, and loses none, also after it has got a new day.
     space.expect("alter table orders rename to renamed", [])
     text = "  @interval(day)\n" + sinks("renamed", "contract=Order, mode=append")
     for name, content in files(ORDER, scenario("Load", source, text)).items():
         space.write(name, content)
-    space.write("in/2026-01-01.csv", "id,amount\n3,7\n")
-    space.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
-    space.expect("select id from renamed order by id", ["1", "3"])
+    space.write("in/2026-01-03.csv", "id,amount\n3,7\n")
+    space.fails("under another name", "run", "--start", "2026-01-01", "--end", "2026-01-01")
+    space.run("run", "--start", "2026-01-03", "--end", "2026-01-03")
+    space.fails("under another name", "run", "--start", "2026-01-02", "--end", "2026-01-02")
+    space.expect("select id from renamed order by id", ["1", "2", "3"])
     # Only a table without rows can get a column that each row needs.
-    space.write("in/2026-01-01.csv", "id,amount,shop\n3,7,9\n")
+    space.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
     wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
     for name, content in files(wider, scenario("Load", source, text)).items():
         space.write(name, content)
-    day = ["run", "--start", "2026-01-01", "--end", "2026-01-01", "--again"]
+    day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--again"]
     space.fails("`shop` must not be null", *day)
     space.expect("delete from renamed", [])
     space.run(*day)
@@ -209,8 +211,9 @@ def swapped_tables(args, root):
     space.run(*load("orders", 1))
     space.expect("alter table orders rename to kept", [])
     space.run(*load("orders", 2))
-    for day in (2, 3, 1):
+    for day in (2, 3):
         space.run(*load("kept", day))
+    space.fails("under another name", *load("kept", 1))
     space.expect("select id from kept order by id", ["1", "2", "3"])
     space.expect("drop table orders; alter table kept rename to orders", [])
     space.fails("somebody has changed them", *load("orders", 2))

@@ -128,14 +128,17 @@ fn days_that_another_program_has_undone_are_not_taken_for_done() {
 
 #[test]
 fn a_restore_that_another_one_has_undone_does_not_count() {
-    let space = space();
-    restore_as_another_program(&space);
-    let last = space.json_lines("out/sales/_delta_log/00000000000000000003.json");
-    let add = serde_json::json!({ "add": last.iter().find_map(|action| action.get("add")) });
-    let info = serde_json::json!({ "commitInfo": { "timestamp": 0, "operation": "RESTORE", "operationParameters": { "version": "3" } } });
-    space.write("out/sales/_delta_log/00000000000000000005.json", format!("{info}\n{add}\n"));
-    runi(&space, &["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04"]);
-    assert_eq!(total(&space), TOTAL);
+    for parameter in ["version", "datetime"] {
+        let space = space();
+        restore_as_another_program(&space);
+        let last = space.json_lines("out/sales/_delta_log/00000000000000000003.json");
+        let add = serde_json::json!({ "add": last.iter().find_map(|action| action.get("add")) });
+        let info =
+            serde_json::json!({ "commitInfo": { "timestamp": 0, "operation": "RESTORE", "operationParameters": { parameter: "3" } } });
+        space.write("out/sales/_delta_log/00000000000000000005.json", format!("{info}\n{add}\n"));
+        runi(&space, &["run", "load-sales", "--start", "2026-01-01", "--end", "2026-01-04"]);
+        assert_eq!(total(&space), TOTAL);
+    }
 }
 
 #[test]

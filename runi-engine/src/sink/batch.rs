@@ -111,6 +111,22 @@ impl Batch {
         }
     }
 
+    /// Compares the batch with the last one that a table seems to have got under another name, which had these `inputs`. This is not certain
+    /// enough to replace rows, or to leave them out. `position` is the ID that the table has.
+    ///
+    /// # Errors
+    /// A sentence for the user, if rows could be doubled.
+    pub(crate) fn check_inherited(&self, sink: &str, inputs: Option<String>, position: Option<i64>) -> Result<(), String> {
+        let is_same = self.identity.as_ref().is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
+        let is_repeated = if self.position.is_some() { position.is_none() } else { is_same };
+        let later = if self.is_only { "choose later intervals with `--start`, " } else { "" };
+        let why = format!(
+            "the table seems to have got these rows under another name; {later}rename it back, or empty it to load it anew. `--again={sink}` \
+             adds the rows in any case"
+        );
+        if is_repeated { Err(why) } else { Ok(()) }
+    }
+
     /// Compares the batch with the last one of the same sink, if the table has one. `again` is whether to write rows that the table has.
     ///
     /// # Errors

@@ -96,9 +96,8 @@ impl Load {
         }
         let target = table.shape(&self.changes)?;
         // Another machine may have run the same scenario since this one was killed.
-        let appends = self.changes.mode == WriteMode::Append;
-        let is_overtaken = table.state.last_of(table.session, &found.series, appends)?.map(|last| last.number) != found.before_in_series;
-        let only_adds = appends && !found.replaces;
+        let is_overtaken = table.state.last_of(table.session, &found.series)?.map(|last| last.number) != found.before_in_series;
+        let only_adds = self.changes.mode == WriteMode::Append && !found.replaces;
         if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
             return Err(refused("somebody else changed it while the run published"));
         }
@@ -124,7 +123,14 @@ impl Load {
             batch.check_mask_key(sink, state.position_id(session, MASK_KEY)?).map_err(refused)?;
             found.positions.push(Position::new(MASK_KEY.to_owned(), *id, &[]));
         }
-        let last = state.last_of(session, &found.series, self.changes.mode == WriteMode::Append)?;
+        let last = state.last_of(session, &found.series)?;
+        if last.is_none()
+            && self.changes.mode == WriteMode::Append
+            && !self.again
+            && let Some(inherited) = state.last_inherited(session, &found.series)?
+        {
+            batch.check_inherited(sink, inherited.identity.map(|identity| identity.inputs), position).map_err(refused)?;
+        }
         found.before_in_series = last.as_ref().map(|last| last.number);
         let has_rows = has_row(session, name)?;
         let last = last.filter(|last| has_rows || last.rows == 0);

@@ -154,18 +154,17 @@ impl State {
         self.position_id(session, INHERITED)
     }
 
-    /// The last load of a series. If the sink `appends`, the rows show their loads, also those from before the table was renamed or copied.
-    pub(super) fn last_of(&self, session: &mut dyn Session, series: &str, appends: bool) -> io::Result<Option<Logged>> {
-        let Self { loads, table, .. } = self;
-        let own = logged(session, &format!("{} order by number desc limit 1", self.rows(loads, series)))?.pop();
-        if own.is_some() || !appends {
-            return Ok(own);
-        }
+    pub(super) fn last_of(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Logged>> {
+        Ok(logged(session, &format!("{} order by number desc limit 1", self.rows(&self.loads, series)))?.pop())
+    }
+
+    /// The last load of a series from before the table was renamed or copied. A copy from another database can have its number by chance.
+    pub(super) fn last_inherited(&self, session: &mut dyn Session, series: &str) -> io::Result<Option<Logged>> {
         let Some(inherited) = self.inherited(session)? else { return Ok(None) };
-        let last = format!("select max(number) from {loads} where series = {} and number <= {inherited} group by target", literal(series));
-        for load in logged(session, &format!("{loads} where series = {} and number in ({last}) order by number desc", literal(series)))? {
-            let count = number(session, &format!("select count(*) from {table} where {LOAD} = {}", load.number))?;
-            if count.is_some_and(|count| (1..=load.rows).contains(&count)) {
+        let of_series = format!("{} where series = {}", self.loads, literal(series));
+        let last = format!("select max(number) from {of_series} and number <= {inherited} group by target");
+        for load in logged(session, &format!("{of_series} and number in ({last}) order by number desc"))? {
+            if has_row(session, &format!("{} where {LOAD} = {}", self.table, load.number))? {
                 return Ok(Some(load));
             }
         }

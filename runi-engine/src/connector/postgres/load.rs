@@ -121,7 +121,7 @@ impl Load {
             batch.check_mask_key(&self.sink, stored).map_err(|why| EngineError::sink(&self.sink, why))?;
             self.positions.push(Position::new(MASK_KEY.to_owned(), &NewPosition { id, bytes: Default::default() }));
         }
-        let mut earlier = session.query(
+        let earlier = session.query(
             format!(
                 "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series in ($2, $3) \
                  order by number desc limit 1"
@@ -130,17 +130,19 @@ impl Load {
         )?;
         // Somebody may have emptied the table to load it again.
         let has_rows = !self.is_new && !session.query(format!("select from {} limit 1", self.table), &[])?.is_empty();
-        if earlier.is_empty() && has_rows && self.mode == WriteMode::Append && target.is_some_and(|target| target.takes_copy) {
-            // A table that was renamed has the rows of loads into a table that does not exist any more. All loads of a run have the same
-            // `xmin`, so their sizes tell them apart.
+        let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
+        if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
+            // A table that was renamed has the rows of a load into another one.
             let query = format!(
-                "select number, rows, inputs, scenario from (select distinct on (target) *, xmin as mark from {STATE}.loads \
-                 where case when series = $1 then to_regclass(target) is null end order by target, number desc) l, \
-                 lateral (select count(*) as found from {} t where t.xmin = l.mark) c where found > 0 \
-                 order by found = rows desc, number desc limit 1",
+                "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
+                 where series = $1 and run <> $2 order by target, number desc) l, \
+                 lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
                 self.table
             );
-            earlier = session.query(query, &[&self.series])?;
+            if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
+                let inputs = row.try_get(0).map_err(failed)?;
+                batch.check_inherited(&self.sink, inputs, position).map_err(|why| EngineError::sink(&self.sink, why))?;
+            }
         }
         let last = earlier.first().map(|row| {
             let earlier = Earlier { number: row.try_get("number")?, rows: row.try_get("rows")? };

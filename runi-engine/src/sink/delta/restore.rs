@@ -97,7 +97,7 @@ pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResu
         let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
         format!(
             "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
-             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run the lost intervals with `--again`"
+             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run all lost intervals with `--again=SINK`"
         )
     }))
 }
@@ -112,6 +112,8 @@ async fn restored_before(table: &DeltaTable, is_commit: impl Fn(&str) -> bool) -
         let Some(entry) = table.log_store().read_commit_entry(version).await? else { break };
         let is_kept = origin >= Some(version);
         if is_commit(&String::from_utf8_lossy(&entry)) {
+            // After a restore to a time, only the files tell.
+            let is_kept = is_kept || origin.is_none() && has_added_file(table.snapshot()?, &actions(&entry, version)?);
             return Ok((!is_kept).then_some(origin));
         }
         for action in actions(&entry, version)?.iter().filter(|_| is_kept) {
@@ -122,6 +124,11 @@ async fn restored_before(table: &DeltaTable, is_commit: impl Fn(&str) -> bool) -
         }
     }
     Ok(None)
+}
+
+fn has_added_file(state: &DeltaTableState, actions: &[serde_json::Value]) -> bool {
+    let added: BTreeSet<_> = actions.iter().filter_map(|action| file_id(action.get("add")?.get("path")?.as_str()?)).collect();
+    state.log_data().iter().any(|file| file_id(&file.path()).is_some_and(|id| added.contains(&id)))
 }
 
 fn files(state: &DeltaTableState) -> BTreeMap<String, Add> {
