@@ -65,7 +65,9 @@ impl Limits {
     pub(crate) fn create(&self, slice: &str, resources: &Resources) -> io::Result<Groups> {
         let mut groups = Groups { paths: Vec::new(), memory: None, threads: None };
         for (controller, parent, is_unified) in &self.parents {
-            let path = groups.add(parent.join(slice))?;
+            let path = parent.join(slice);
+            std::fs::create_dir_all(&path)?;
+            groups.add(path.clone());
             let write = |file: &str, value: String| std::fs::write(path.join(file), value);
             match *controller {
                 "memory" => {
@@ -87,7 +89,9 @@ impl Limits {
         if resources.io > 0 {
             let refused = |reason: &str| io::Error::other(format!("this system does not limit how fast disks are used: {reason}"));
             let (parent, is_unified) = self.io.as_ref().map_err(|error| refused(error))?;
-            let path = groups.add(parent.join(slice))?;
+            let path = parent.join(slice);
+            std::fs::create_dir_all(&path)?;
+            groups.add(path.clone());
             limit_disks(&path, *is_unified, resources.io)?;
         }
         Ok(groups)
@@ -166,13 +170,10 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Creates a group. Several limits can have the same one.
-    fn add(&mut self, path: PathBuf) -> io::Result<PathBuf> {
-        std::fs::create_dir_all(&path)?;
+    fn add(&mut self, path: PathBuf) {
         if !self.paths.contains(&path) {
-            self.paths.push(path.clone());
+            self.paths.push(path);
         }
-        Ok(path)
     }
 
     /// Whether the system has killed a process because it needed more memory than it may use.
