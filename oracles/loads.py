@@ -54,7 +54,8 @@ def refusals(args, root):
     assert "column `id`: integer out of range" in said, said
     assert space.read("out.csv") == "id,amount\n1,5\n" and sql("select count(*) from tests.orders") == "1"
     space.write("in.csv", "id,amount\n3,5\n1,6\n")
-    assert "duplicate key value violates unique constraint" in space.run("run", exit=1)
+    said = space.run("run", exit=1)
+    assert "duplicate key value violates unique constraint" in said and "add them to this constraint" in said, said
     assert space.read("out.csv") == "id,amount\n1,5\n" and sql("select count(*) from tests.orders") == "1"
     sql("alter table tests.orders alter column amount type numeric(3, -1)")
     space.write("in.csv", "id,amount\n4,15\n")

@@ -175,15 +175,16 @@ fn a_sum_of_the_new_rows_gets_a_warning_and_a_lookback_can_have_a_quarantine() {
 #[test]
 fn intervals_that_replace_the_rows_of_each_other_get_a_warning() {
     let step = "as orders\n  @step(name=Times)\n    @do keep where at is not null\n    @do day = cast(at as date)\n    \
-                @do text = cast(at as string)\n  @sink";
+                @do text = cast(at as string)\n    @do dt = id\n  @sink";
     let cases = [("hour", "day", 1), ("day", "id", 1), ("day", "day", 0), ("hour", "at", 0), ("hour", "\"id, text\"", 0)];
-    for (unit, by, code) in cases {
+    // The name of a column can tell that it has the day.
+    for (unit, by, warnings) in cases.into_iter().chain([("day", "dt", 0), ("hour", "dt", 1)]) {
         let space = space("type=csv, path=\"in/orders.csv\"", &format!("mode=replace, by={by})\n  @interval({unit}"));
         space.write("in/orders.csv", "id,at,amount\n");
         space.replace("features/orders.dsl", "as orders\n  @sink", step);
         space.replace("features/orders.dsl", "contract=Order, mode", "mode");
         let checked = space.runi(&["check", "--format", "concise"]).exits(0);
-        assert_eq!(checked.stdout.matches("W0409").count(), code, "{unit} by {by}: {}", checked.stdout);
+        assert_eq!(checked.stdout.matches("W0409").count(), warnings, "{unit} by {by}: {}", checked.stdout);
     }
 }
 

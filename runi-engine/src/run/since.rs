@@ -29,6 +29,7 @@ pub(crate) struct Greatest {
 /// How many valid rows are after the position at which a run starts. In the first run, rows without a value count, too.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
+    /// All of them.
     pub(crate) new: Buckets,
     /// How many of them are not after the position of the batch that the run replaces.
     pub(crate) repeated: Buckets,

@@ -121,8 +121,8 @@ impl Batch {
         let is_repeated = if self.position.is_some() { position.is_none() } else { is_same };
         let later = if self.is_only { "choose later intervals with `--start`, " } else { "" };
         let why = format!(
-            "the table seems to have got these rows under another name; {later}rename it back, or empty it to load it anew. `--again={sink}` \
-             adds the rows in any case"
+            "the table seems to have got these rows under another name; {later}rename it back, or, if the sources still have all of its \
+             rows, empty it to load it anew. `--again={sink}` adds the rows in any case"
         );
         if is_repeated { Err(why) } else { Ok(()) }
     }

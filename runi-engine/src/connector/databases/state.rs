@@ -82,7 +82,7 @@ pub(super) struct Logged {
     pub(super) identity: Option<BatchRecord>,
 }
 
-/// `from` continues a `select` of the log after that word.
+/// Reads loads from the log. `from` is the rest of the `select` after that word.
 fn logged(session: &mut dyn Session, from: &str) -> io::Result<Vec<Logged>> {
     let load = |[number, rows, inputs, scenario]: [String; 4]| Logged {
         number: number.parse().unwrap_or_default(),
@@ -113,7 +113,7 @@ impl State {
         format!("{table} where target = {} and series = {}", self.target, literal(series))
     }
 
-    /// Removes what was stored about an earlier table of this name.
+    /// Forgets an earlier table of this name. Its loads stay in the log, under a random name.
     pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
         let own = format!("where target = {} and {}", self.target, session.is_held());
         // Its rows may be in a table with another name now, so the numbers of its loads must stay taken.

@@ -90,7 +90,7 @@ pub(crate) fn check_restores(target: &Target<'_>) -> Result<(), EngineError> {
     found.map_or(Ok(()), |why| Err(EngineError::sink(path, why)))
 }
 
-/// The same, as a sentence for the user.
+/// A sentence for the user, if another program has undone the last run.
 pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResult<Option<String>> {
     let is_own = |entry: &str| entry.contains("\"runi.run\"") || entry.contains(UPKEEP) && entry.contains("\"RESTORE\"");
     Ok(restored_before(table, is_own).await?.map(|to| {
@@ -126,6 +126,7 @@ async fn restored_before(table: &DeltaTable, is_commit: impl Fn(&str) -> bool) -
     Ok(None)
 }
 
+/// Whether the table still has a file that these actions of a sink have added.
 fn has_added_file(state: &DeltaTableState, actions: &[serde_json::Value]) -> bool {
     let added: BTreeSet<_> = actions.iter().filter_map(|action| file_id(action.get("add")?.get("path")?.as_str()?)).collect();
     state.log_data().iter().any(|file| file_id(&file.path()).is_some_and(|id| added.contains(&id)))
